@@ -26,6 +26,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Cluster {
     dir: TempDir,
+    /// Where the programs are.
+    binaries: PathBuf,
     processes: BTreeMap<String, Process>,
 }
 
@@ -56,10 +58,12 @@ impl Cluster {
 
     /// The same, with settings of the JobManager, `KEY=VALUE`.
     pub fn start_with(task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
-        std::fs::create_dir(dir.path().join("log")).expect("a log directory");
-        let mut cluster = Self { dir, processes: BTreeMap::new() };
-        cluster.launch("store", "weir-store", &[("--data-dir", cluster.path("store"))]);
+        Self::start_from(&binary_path(""), task_managers, slots, settings)
+    }
+
+    /// The same, of the programs in a directory.
+    pub fn start_from(binaries: &Path, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        let mut cluster = Self::of_store(binaries);
         let mut arguments = vec![
             ("--data-dir", cluster.path("jobmanager")),
             ("--checkpoint-root", cluster.path("checkpoints")),
@@ -82,10 +86,7 @@ impl Cluster {
 
     /// The same, with settings of the JobManagers, `KEY=VALUE`.
     pub fn start_group_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
-        std::fs::create_dir(dir.path().join("log")).expect("a log directory");
-        let mut cluster = Self { dir, processes: BTreeMap::new() };
-        cluster.launch("store", "weir-store", &[("--data-dir", cluster.path("store"))]);
+        let mut cluster = Self::of_store(&binary_path(""));
         let addresses: Vec<String> = (0..jobmanagers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         for (number, address) in (1..).zip(&addresses) {
             let mut arguments = cluster.member_arguments(number);
@@ -99,6 +100,15 @@ impl Cluster {
             cluster.add_task_manager(&format!("tm-{number}"), slots);
         }
         cluster.is_ready();
+        cluster
+    }
+
+    /// A store, and nothing else yet.
+    fn of_store(binaries: &Path) -> Self {
+        let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
+        std::fs::create_dir(dir.path().join("log")).expect("a log directory");
+        let mut cluster = Self { dir, binaries: binaries.to_owned(), processes: BTreeMap::new() };
+        cluster.launch("store", "weir-store", &[("--data-dir", cluster.path("store"))]);
         cluster
     }
 
@@ -188,7 +198,7 @@ impl Cluster {
     ) -> (Child, AddressFile) {
         let file = self.dir.path().join("log").join(format!("{name}.addresses"));
         let out = std::fs::OpenOptions::new().create(true).append(true).open(self.log_path(name)).expect("a log file");
-        let mut child = Command::new(binary_path(binary))
+        let mut child = Command::new(self.binaries.join(binary))
             .args(arguments)
             .args(["--listen", listen, "--http-listen", "127.0.0.1:0"])
             .args(["--exit-with-parent", &std::process::id().to_string()])
@@ -340,7 +350,7 @@ impl Cluster {
     }
 
     fn weir_command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(binary_path("weir"));
+        let mut command = Command::new(self.binaries.join("weir"));
         command.args(arguments).current_dir(self.dir.path());
         command.env("WEIR_JOBMANAGER", self.jobmanagers().join(",")).env("WEIR_STORE", self.address("store"));
         // Whoever runs the tests may have a configuration file.

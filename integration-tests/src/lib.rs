@@ -12,6 +12,7 @@ pub mod client;
 pub mod cluster;
 pub mod hosts;
 pub mod jobs;
+pub mod kafka;
 pub mod linearizability;
 pub mod oracle;
 pub mod proxy;

@@ -15,7 +15,11 @@ pub struct Proxy {
 impl Proxy {
     /// A way to the process at `target`.
     pub async fn to(target: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        Self::between(TcpListener::bind("127.0.0.1:0").await.expect("a free port"), target)
+    }
+
+    /// The same from a place of one's choice.
+    pub fn between(listener: TcpListener, target: String) -> Self {
         let address = listener.local_addr().expect("a listener").to_string();
         let (open, opened) = watch::channel(true);
         let accepting = tokio::spawn(async move {

@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 use weir_benches::harness;
+use weir_integration_tests::cluster::binary_path;
 
 use run::{Measured, Outcome, Setting};
 
@@ -48,6 +49,9 @@ struct Args {
     /// Print ratios to an earlier results file
     #[arg(long, value_name = "FILE")]
     compare: Option<PathBuf>,
+    /// Run the programs in this directory too, in turn with these, and print ratios to them
+    #[arg(long, value_name = "DIR", conflicts_with = "compare")]
+    against: Option<PathBuf>,
     /// Print ratios to Flink's figures, a Markdown table
     #[arg(long, value_name = "FILE")]
     flink: Option<PathBuf>,
@@ -73,22 +77,26 @@ async fn measure(args: Args) -> Result<()> {
     let flink = args.flink.as_deref().map(flink::read).transpose()?.unwrap_or_default();
     let suite = || weir_sql_tests::nexmark::QUERIES.iter().map(|query| query.name.to_owned()).collect();
     let queries: Vec<String> = if args.queries.is_empty() { suite() } else { args.queries.clone() };
+    let own = binary_path("");
     let mut all = Vec::new();
     let mut ratios = Vec::new();
     println!("{}", table::header(!flink.is_empty()));
     'queries: for query in &queries {
         let mut runs = Vec::new();
+        let mut before: Vec<Measured> = earlier.iter().filter(|run| run.query == *query).cloned().collect();
         for number in 0..=args.runs {
-            match run::run(query, &setting).await.with_context(|| format!("query {query}"))? {
-                Outcome::Refused(why) => {
-                    println!("| {query} | {why} |");
-                    continue 'queries;
+            for (binaries, runs) in [(args.against.as_ref(), &mut before), (Some(&own), &mut runs)] {
+                let Some(binaries) = binaries else { continue };
+                match run::run(query, &setting, binaries).await.with_context(|| format!("query {query}"))? {
+                    Outcome::Refused(why) => {
+                        println!("| {query} | {why} |");
+                        continue 'queries;
+                    }
+                    Outcome::Measured(measured) if number > 0 => runs.push(measured),
+                    Outcome::Measured(_) => {}
                 }
-                Outcome::Measured(measured) if number > 0 => runs.push(measured),
-                Outcome::Measured(_) => {}
             }
         }
-        let before: Vec<Measured> = earlier.iter().filter(|run| run.query == *query).cloned().collect();
         let theirs = flink.get(query);
         ratios.extend(theirs.map(|theirs| table::events_per_cpu_second(&runs) / theirs.events_per_cpu_second));
         println!("{}", table::row(&runs, &before, theirs));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-const PAGE: &str = include_str!("../../../docs/configuration.md");
+const PAGE: &str = include_str!("configuration.md");
 
 /// What is wrong with the page's table of keys of `server`, whose configuration is `defaults` where nobody has set anything. Keys of
 /// `log` are those of every server, and have a table of their own.

@@ -315,6 +315,14 @@ impl Hosts {
         format!("{}:{STORE_PORT}", self.address_of("store").await)
     }
 
+    /// The address under which the hosts reach this machine, on their own network.
+    pub async fn gateway(&self) -> IpAddr {
+        let found = self.docker.inspect_container(self.container(CLIENT).id(), None::<InspectContainerOptions>).await;
+        let networks = found.expect("Docker").network_settings.and_then(|settings| settings.networks);
+        let gateway = networks.and_then(|mut networks| networks.remove(&self.name)?.gateway);
+        gateway.expect("a gateway").parse().expect("an address")
+    }
+
     async fn address_of(&self, name: &str) -> IpAddr {
         let address = self.container(name).get_bridge_ip_address().await;
         address.unwrap_or_else(|error| panic!("{name} has no address: {error}"))

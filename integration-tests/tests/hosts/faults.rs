@@ -262,7 +262,7 @@ pub(crate) async fn prepare(hosts: &Hosts) {
 }
 
 /// The host of the JobManager that leads; none while nobody does.
-async fn leader(hosts: &Hosts) -> Option<String> {
+pub(crate) async fn leader(hosts: &Hosts) -> Option<String> {
     let ran = hosts.weir(&["--json", "cluster", "members", "list"]).await;
     let members: serde_json::Value = serde_json::from_str(&ran.stdout).ok().filter(|_| ran.code == 0)?;
     let leader = members.as_array()?.iter().find(|member| member["leads"] == true)?;

@@ -8,6 +8,7 @@ mod faults;
 mod feed;
 mod full_disk;
 mod injector;
+mod kafka;
 mod report;
 mod work;
 mod workloads;

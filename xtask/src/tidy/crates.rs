@@ -102,7 +102,15 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
     ("weir", &["weir-cli", "weir-jobmanager", "weir-service", "weir-stream-store", "weir-taskmanager"]),
     (
         "weir-benches",
-        &["weir-types", "weir-store-client", "weir-proto", "weir-integration-tests", "weir-sql-tests", "weir-testkit"],
+        &[
+            "weir-types",
+            "weir-store-client",
+            "weir-proto",
+            "weir-integration-tests",
+            "weir-sql-tests",
+            "weir-testkit",
+            "weir-kafka-client",
+        ],
     ),
     (
         "weir-sql-tests",
@@ -116,7 +124,7 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
             "weir-connectors",
         ],
     ),
-    ("weir-integration-tests", &["weir-types", "weir-proto", "weir-service"]),
+    ("weir-integration-tests", &["weir-types", "weir-proto", "weir-service", "weir-kafka-client", "weir-testkit"]),
     ("xtask", &[]),
 ];
 
@@ -167,8 +175,16 @@ pub(super) struct Source {
     pub(super) text: String,
 }
 
+/// A symbolic link.
+pub(super) struct Link {
+    /// Its path from the workspace's root.
+    pub(super) path: String,
+    /// What it says.
+    pub(super) target: String,
+}
+
 /// Checks every crate's manifest, and that `sources` keep to it.
-pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()> {
+pub(super) fn check(sources: &[Source], links: &[Link], problems: &mut Vec<String>) -> Result<()> {
     let metadata = run::metadata()?;
     let packages = metadata["packages"].as_array().context("cargo metadata lists no packages")?;
     let directory = |package: &Value| {
@@ -177,7 +193,7 @@ pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()
     };
     let directories: Vec<String> =
         packages.iter().map(directory).collect::<Option<_>>().context("a package lies outside the workspace")?;
-    let led_to = led_to(sources, &directories);
+    let led_to = led_to(links, &directories);
     for (package, directory) in packages.iter().zip(&directories) {
         let name = package["name"].as_str().context("a package has no name")?;
         if !std::fs::read_to_string(run::root().join(directory).join("Cargo.toml"))?
@@ -208,32 +224,27 @@ pub(super) fn check(sources: &[Source], problems: &mut Vec<String>) -> Result<()
     Ok(())
 }
 
-/// The package that a source belongs to: the innermost that it lies in, unless a module of another one leads there.
+/// The package that a source belongs to: the innermost that it lies in, unless a link of another one leads there.
 fn owner<'a>(path: &str, directories: &'a [String], led_to: &'a [(String, String)]) -> Option<&'a String> {
-    let leads = |(to, _): &&(String, String)| path == to || to.ends_with('/') && path.starts_with(to.as_str());
+    let leads = |(to, _): &&(String, String)| path == to || lies_in(path, to);
     let innermost = || directories.iter().filter(|directory| lies_in(path, directory)).max();
     led_to.iter().find(leads).map(|(_, package)| package).or_else(innermost)
 }
 
-/// The files and folders that `#[path = "…"]` leads to, and the packages that it does so in.
-fn led_to(sources: &[Source], directories: &[String]) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    for Source { path, text } in sources {
-        let Some(package) = owner(path, directories, &[]) else { continue };
-        for (_, rest) in text.lines().filter_map(|line| line.split_once(concat!("#[pa", "th = \""))) {
-            let mut parts: Vec<&str> = path.split('/').collect();
-            parts.pop();
-            for part in rest.split('"').next().unwrap_or_default().split('/') {
-                match part {
-                    ".." => parts.truncate(parts.len().saturating_sub(1)),
-                    part => parts.push(part),
-                }
+/// The files and folders that symbolic links lead to, and the packages that these lie in.
+fn led_to(links: &[Link], directories: &[String]) -> Vec<(String, String)> {
+    let follow = |Link { path, target }: &Link| {
+        let mut parts: Vec<&str> = path.split('/').collect();
+        parts.pop();
+        for part in target.split('/') {
+            match part {
+                ".." => parts.truncate(parts.len().saturating_sub(1)),
+                part => parts.push(part),
             }
-            let to = parts.join("/");
-            found.push((to.strip_suffix("mod.rs").unwrap_or(&to).to_owned(), package.clone()));
         }
-    }
-    found
+        Some((parts.join("/"), owner(path, directories, &[])?.clone()))
+    };
+    links.iter().filter_map(follow).collect()
 }
 
 fn lies_in(path: &str, directory: &str) -> bool {
@@ -345,11 +356,11 @@ mod tests {
 
     #[test]
     fn a_source_belongs_to_the_package_that_compiles_it() {
-        let led = concat!("#[pa", "th = \"../../src/files/kind/mod.rs\"]\npub mod files;");
+        let link = Link { path: "a/kinds/src/files".to_owned(), target: "../../src/files/kind".to_owned() };
         let sources =
-            [file("a/kinds/src/lib.rs", led), file("a/src/files/kind/x.rs", ""), file("a/src/files/mod.rs", "")];
+            [file("a/kinds/src/lib.rs", ""), file("a/src/files/kind/x.rs", ""), file("a/src/files/mod.rs", "")];
         let directories = ["a".to_owned(), "a/kinds".to_owned()];
-        let led_to = led_to(&sources, &directories);
+        let led_to = led_to(&[link], &directories);
         let owners = sources.each_ref().map(|source| owner(&source.path, &directories, &led_to).unwrap().as_str());
         assert_eq!(owners, ["a/kinds", "a/kinds", "a"]);
     }

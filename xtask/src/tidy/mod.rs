@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::run;
-use crates::Source;
+use crates::{Link, Source};
 
 const LINES_MAX: usize = 700;
 
@@ -29,8 +29,12 @@ pub(crate) fn check() -> Result<()> {
     let files = tracked_files()?;
     let mut problems = Vec::new();
     let (mut metrics, mut fail_points, mut suites) = (BTreeSet::new(), BTreeSet::new(), String::new());
-    let (mut sources, mut pages) = (Vec::new(), Vec::new());
+    let (mut sources, mut pages, mut links) = (Vec::new(), Vec::new(), Vec::new());
     for path in &files {
+        if let Ok(target) = std::fs::read_link(run::root().join(path)) {
+            links.push(Link { path: path.clone(), target: target.display().to_string() });
+            continue;
+        }
         let Ok(text) = std::fs::read_to_string(run::root().join(path)) else { continue };
         leftovers(path, &text, &mut problems);
         if path.ends_with(".rs") {
@@ -46,7 +50,7 @@ pub(crate) fn check() -> Result<()> {
             pages.push(Source { path: path.clone(), text });
         }
     }
-    crates::check(&sources, &mut problems)?;
+    crates::check(&sources, &links, &mut problems)?;
     paths::check(&files, &pages, &sources, &mut problems);
     let codes = std::fs::read_to_string(run::root().join("crates/types/src/error.rs"))?;
     listed("docs/errors.md", error_codes(&codes), &mut problems)?;

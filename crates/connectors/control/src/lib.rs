@@ -5,12 +5,11 @@
 //! list. Nothing here decides: when and in what order these calls come is the coordinator's business. Any of them may come again, after
 //! a failure or from the next leader, and must find the same end.
 
-#[path = "../../src/filesystem/control/mod.rs"]
-pub mod filesystem;
-#[path = "../../src/kafka/control/mod.rs"]
-mod kafka;
 pub mod secrets;
-#[path = "../../src/stream_store/control/mod.rs"]
+
+// Links into the connectors' folders, which `cargo package` follows.
+pub mod filesystem;
+mod kafka;
 pub mod stream_store;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -303,19 +302,33 @@ pub fn discovery_interval(table: &ConnectorSpec) -> Option<Duration> {
 
 /// The sources of a job by the connector that they read tables of; those that have nothing outside of Weir are left out.
 pub fn sources<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<(&'static dyn Control, Vec<Reads<'a>>)> {
+    let reads = reads(graph, records);
+    let of = |(kind, control): &(ConnectorKind, &'static dyn Control)| {
+        let own: Vec<_> = reads.iter().filter(|reads| reads.table.kind == *kind).copied().collect();
+        (!own.is_empty()).then_some((*control, own))
+    };
+    CONNECTORS.iter().filter_map(of).collect()
+}
+
+fn reads<'a>(graph: &'a JobGraph, records: &'a [SourceRecord]) -> Vec<Reads<'a>> {
     let table = |source: &SourceRecord| {
         graph.operators.iter().find_map(|operator| match &operator.spec {
             OperatorSpec::Source(spec) if operator.uid.as_ref() == Some(&source.uid) => Some(&spec.connector),
             _ => None,
         })
     };
-    let reads: Vec<Reads<'_>> =
-        records.iter().filter_map(|source| Some(Reads { source, table: table(source)? })).collect();
-    let of = |(kind, control): &(ConnectorKind, &'static dyn Control)| {
-        let own: Vec<_> = reads.iter().filter(|reads| reads.table.kind == *kind).copied().collect();
-        (!own.is_empty()).then_some((*control, own))
+    records.iter().filter_map(|source| Some(Reads { source, table: table(source)? })).collect()
+}
+
+/// A table that keeps a job from ever finishing by itself.
+fn endless_table(job: &JobRecord) -> Option<&str> {
+    let is_endless = |Reads { source, table }: &Reads<'_>| {
+        // A file ends without anybody knowing where.
+        let has_open_split =
+            table.kind != kinds::filesystem::KIND && source.splits.iter().any(|split| split.end.is_none());
+        has_open_split || discovery_interval(table).is_some()
     };
-    CONNECTORS.iter().filter_map(of).collect()
+    reads(&job.graph, &job.sources).into_iter().find(is_endless).map(|reads| reads.source.table.as_str())
 }
 
 /// Runs file work on a thread of its own.

@@ -7,25 +7,16 @@ pub mod formats;
 pub mod generated;
 pub mod secrets;
 
-#[path = "../../src/blackhole/kind.rs"]
+// Links into the connectors' folders, which `cargo package` follows.
 pub mod blackhole;
-#[path = "../../src/client/kind.rs"]
 pub mod client;
-#[path = "../../src/datagen/kind/mod.rs"]
 pub mod datagen;
-#[path = "../../src/faker/kind/mod.rs"]
 pub mod faker;
-#[path = "../../src/filesystem/kind.rs"]
 pub mod filesystem;
-#[path = "../../src/kafka/kind/mod.rs"]
 pub mod kafka;
-#[path = "../../src/nexmark/kind.rs"]
 pub mod nexmark;
-#[path = "../../src/print/kind.rs"]
 pub mod print;
-#[path = "../../src/single_row/kind.rs"]
 pub mod single_row;
-#[path = "../../src/stream_store/kind/mod.rs"]
 pub mod stream_store;
 
 use std::collections::BTreeMap;

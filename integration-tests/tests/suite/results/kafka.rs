@@ -1,163 +1,214 @@
 //! From Kafka to Kafka through jobs whose processes die, and whose brokers do: committed readers see exactly what a batch program computes.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
-use serde_json::Value;
-use weir_integration_tests::cluster::{Cluster, DEADLINE};
-use weir_kafka_client::{Client, Config, NewRecord, NewTopic, OffsetAt, Producer, Reader, Stage, Topic};
-use weir_testkit::kafka::{Kafka, Listener, Options};
+use serde_json::{Value, json};
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::job_in_state;
+use weir_integration_tests::kafka::Topics;
+use weir_proto::pb::client::v1::JobState;
 
 use crate::support::exactly_once::{each_once, expected};
-use crate::support::{covering, drain, goes_on, has_read, readings, runs_after, submit, totals_script};
+use crate::support::{covering, drain, goes_on, has_read, readings, runs_after, submit};
 
 /// Rows that each step adds.
 const ROWS: u64 = 1_000;
+const TOPICS: &[(&str, i32)] = &[("in", 4), ("out", 2)];
 
-/// Two topics, and what was written to the first.
-struct Topics {
-    kafka: Kafka,
-    client: Client,
-    rows: Vec<Value>,
+/// Appends the readings that follow these.
+async fn append(topics: &Topics, rows: &mut Vec<Value>) {
+    let more = readings(rows.len() as u64, ROWS);
+    topics.append("in", None, &more).await;
+    rows.extend(more);
 }
 
-impl Topics {
-    async fn start() -> Option<Self> {
-        let kafka = Kafka::start(Options::default())?;
-        let properties = [
-            ("bootstrap.servers", kafka.bootstrap(Listener::Plaintext)),
-            ("isolation.level", "read_committed".to_owned()),
-        ];
-        let properties: BTreeMap<String, String> = properties.map(|(key, value)| (key.to_owned(), value)).into();
-        let client = Client::new(Config::from_properties(&properties).expect("properties"));
-        for (topic, partitions) in [("in", 4), ("out", 2)] {
-            client.create_topic(&NewTopic::new(topic, partitions)).await.expect(topic);
-        }
-        Some(Self { kafka, client, rows: Vec::new() })
-    }
-
-    /// The totals, from one topic to the other.
-    fn script(&self, checkpoint_interval: &str) -> String {
-        let brokers = self.kafka.bootstrap(Listener::Plaintext);
-        let table = |topic: &str| {
-            format!("'connector' = 'kafka', 'properties.bootstrap.servers' = '{brokers}', 'topic' = '{topic}'")
-        };
-        totals_script(checkpoint_interval)
-            .replace(
-                "'connector' = 'stream-store', 'stream' = 'test/in'",
-                &format!("{}, 'scan.startup.mode' = 'earliest-offset'", table("in")),
-            )
-            .replace(
-                "'connector' = 'stream-store', 'stream' = 'test/out'",
-                &format!("{}, 'sink.delivery-guarantee' = 'exactly-once'", table("out")),
-            )
-            .replace(", 'sink.partitions' = '2'", "")
-    }
-
-    async fn append(&mut self) {
-        let rows = readings(self.rows.len() as u64, ROWS);
-        let mut producer = Producer::open(&self.client).await.expect("a producer");
-        for row in &rows {
-            let (key, value) = (row["sensor"].as_str().expect("a sensor"), row.to_string());
-            let record = NewRecord {
-                topic: "in",
-                key: Some(key.as_bytes()),
-                value: Some(value.as_bytes()),
-                ..NewRecord::default()
-            };
-            producer.send(&record).await.expect("a record");
-        }
-        producer.flush().await.expect("all records");
-        self.rows.extend(rows);
-    }
-
-    /// What is committed.
-    async fn read(&self) -> Vec<Value> {
-        let topics = self.client.describe(&["out"]).await.expect("the topic");
-        let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
-        let mut ends = self.client.offsets(&partitions, OffsetAt::Latest).await.expect("its end");
-        ends.retain(|_, end| *end > 0);
-        let mut reader = Reader::new(&self.client);
-        ends.keys().for_each(|partition| reader.add(partition.clone(), 0));
-        let mut rows = Vec::new();
-        while !ends.is_empty() {
-            let batch = tokio::time::timeout(DEADLINE, reader.next()).await.expect("in time").expect("records");
-            rows.extend(
-                batch
-                    .records()
-                    .map(|record| serde_json::from_slice::<Value>(record.value.expect("a value")).expect("JSON")),
-            );
-            if ends.get(&batch.partition).is_some_and(|end| batch.next_offset >= *end) {
-                ends.remove(&batch.partition);
-            }
-        }
-        rows
-    }
-
-    /// Waits until no transaction holds readers up.
-    async fn nothing_undecided(&self) {
-        let deadline = Instant::now() + DEADLINE;
-        loop {
-            let left = self.client.open_transactions("weir-").await.expect("transactions");
-            if left.iter().all(|transaction| transaction.stage == Stage::Aborted) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{left:#?}");
-        }
-    }
+fn sorted(mut rows: Vec<Value>) -> Vec<Value> {
+    rows.sort_by_cached_key(Value::to_string);
+    rows
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_from_kafka_are_in_kafka_once_whoever_dies() {
-    let Some(mut topics) = Topics::start().await else { return };
-    topics.append().await;
+    let Some(topics) = Topics::start(TOPICS).await else { return };
+    let mut rows = Vec::new();
+    append(&topics, &mut rows).await;
     let mut cluster = Cluster::start(2, 1);
-    let job = submit(&cluster, &topics.script("1 s"), &["-p", "2"]);
+    let job = submit(&cluster, &topics.totals_script("1 s"), &["-p", "2"]);
     has_read(&cluster, &job, ROWS).await;
 
     // A transaction is open in each case: windows end all the time, and checkpoints only once a second.
-    topics.append().await;
+    append(&topics, &mut rows).await;
     cluster.kill("tm-1");
     cluster.restart("tm-1");
     let attempt = runs_after(&cluster, &job, 1).await;
 
-    topics.append().await;
+    append(&topics, &mut rows).await;
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     goes_on(&cluster, &job, attempt).await;
 
-    topics.append().await;
+    append(&topics, &mut rows).await;
     topics.kafka.kill(1);
     topics.kafka.restart(1);
-    topics.append().await;
+    append(&topics, &mut rows).await;
 
-    covering(&cluster, &job, topics.rows.len()).await;
+    covering(&cluster, &job, rows.len()).await;
     drain(&cluster, &job).await;
-    assert_eq!(each_once(&topics.read().await), expected(&topics.rows));
+    assert_eq!(each_once(&topics.read("out").await), expected(&rows));
     topics.nothing_undecided().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_job_leaves_no_transaction_open_and_a_savepoint_goes_on_at_another_parallelism() {
-    let Some(mut topics) = Topics::start().await else { return };
-    topics.append().await;
+    let Some(topics) = Topics::start(TOPICS).await else { return };
+    let mut rows = Vec::new();
+    append(&topics, &mut rows).await;
     let cluster = Cluster::start(2, 2);
-    let first = submit(&cluster, &topics.script("10 min"), &["-p", "2"]);
+    let first = submit(&cluster, &topics.totals_script("10 min"), &["-p", "2"]);
     has_read(&cluster, &first, ROWS).await;
     let savepoint = cluster.weir_json(&["savepoint", &first]);
-    topics.append().await;
+    append(&topics, &mut rows).await;
     has_read(&cluster, &first, 2 * ROWS).await;
+    topics.something_undecided().await;
     assert_eq!(cluster.weir(&["cancel", &first]).code, 0);
     topics.nothing_undecided().await;
 
     let directory = savepoint["directory"].as_str().expect("a directory").to_owned();
-    let script = topics.script("10 min").replace(
+    let script = topics.totals_script("10 min").replace(
         "'sink.delivery-guarantee'",
         "'sink.transactional-id-prefix' = 'weir-other', 'sink.delivery-guarantee'",
     );
     let second = submit(&cluster, &script, &["-p", "3", "-s", &directory]);
-    covering(&cluster, &second, topics.rows.len()).await;
+    covering(&cluster, &second, rows.len()).await;
     drain(&cluster, &second).await;
-    assert_eq!(each_once(&topics.read().await), expected(&topics.rows));
+    assert_eq!(each_once(&topics.read("out").await), expected(&rows));
     topics.nothing_undecided().await;
+}
+
+/// Appends rows that differ from all others to a partition; what a job makes of them that adds where they were.
+async fn numbered(topics: &Topics, topic: &str, partition: i32, round: u64) -> Vec<Value> {
+    let ids = round * ROWS..(round + 1) * ROWS;
+    topics.append(topic, Some(partition), &ids.clone().map(|id| json!({"id": id})).collect::<Vec<_>>()).await;
+    ids.map(|id| json!({"id": id, "place": format!("{topic}-{partition}")})).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_and_topics_that_come_while_a_job_runs_are_read_once_from_their_beginnings() {
+    let Some(topics) = Topics::start(&[("in-a", 1), ("out", 2)]).await else { return };
+    let connector = topics.connector();
+    let script = format!(
+        "CREATE TABLE ins (id BIGINT, `topic` STRING METADATA VIRTUAL, `partition` INT METADATA VIRTUAL)
+         WITH ({connector}, 'topic-pattern' = 'in-.', 'scan.startup.mode' = 'latest-offset',
+             'scan.topic-partition-discovery.interval' = '100 ms', 'format' = 'json');
+         CREATE TABLE outs (id BIGINT, place STRING)
+         WITH ({connector}, 'topic' = 'out', 'sink.delivery-guarantee' = 'exactly-once', 'format' = 'json');
+         SET 'execution.checkpointing.interval' = '10 min';
+         INSERT INTO outs SELECT id, `topic` || '-' || CAST(`partition` AS STRING) FROM ins;"
+    );
+    let passed_over = numbered(&topics, "in-a", 0, 0).await.len();
+    let mut cluster = Cluster::start(3, 1);
+    // One subtask has nothing to read at first.
+    let job = submit(&cluster, &script, &["-p", "2"]);
+    let mut rows = numbered(&topics, "in-a", 0, 1).await;
+
+    topics.create("in-b", 2).await;
+    topics.create("in-other", 1).await;
+    numbered(&topics, "in-other", 0, 2).await;
+    rows.extend(numbered(&topics, "in-b", 1, 3).await);
+    covering(&cluster, &job, passed_over + rows.len()).await;
+
+    // Nobody looks meanwhile, so that these have records when they are found.
+    cluster.kill("jobmanager");
+    let mut grow = topics.kafka.tool("org.apache.kafka.tools.TopicCommand");
+    grow.args(["--bootstrap-server", &topics.brokers, "--alter", "--topic", "in-a", "--partitions", "3"]);
+    assert!(grow.status().expect("Java").success());
+    topics.client.describe(&["in-a"]).await.expect("the topic");
+    topics.create("in-c", 1).await;
+    rows.extend(numbered(&topics, "in-a", 2, 4).await);
+    rows.extend(numbered(&topics, "in-c", 0, 5).await);
+    cluster.restart("jobmanager");
+    goes_on(&cluster, &job, 1).await;
+    has_read(&cluster, &job, rows.len() as u64).await;
+
+    // No checkpoint knows of them when a TaskManager is lost.
+    let shown = cluster.weir_json(&["job", "show", &job]);
+    cluster.kill(shown["chains"][0]["subtasks"][0]["task_manager"].as_str().expect("a name"));
+    runs_after(&cluster, &job, 1).await;
+    rows.extend(numbered(&topics, "in-a", 1, 6).await);
+    covering(&cluster, &job, passed_over + rows.len()).await;
+    drain(&cluster, &job).await;
+    assert_eq!(sorted(topics.read("out").await), sorted(rows));
+    topics.nothing_undecided().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_checkpoints_a_job_commits_at_its_end_and_one_without_an_end_is_refused() {
+    let Some(topics) = Topics::start(TOPICS).await else { return };
+    let mut rows = Vec::new();
+    append(&topics, &mut rows).await;
+    let cluster = Cluster::start(1, 2);
+    let endless = topics.totals_script("0");
+    let refused = cluster.weir(&["run", &cluster.write("endless.sql", &endless)]);
+    assert_ne!(refused.code, 0);
+    assert!(refused.stderr.contains("without checkpoints nothing would be committed"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("'execution.checkpointing.interval'"), "{}", refused.stderr);
+
+    let bounded = endless.replace("'scan.startup.mode'", "'scan.bounded.mode' = 'latest-offset', 'scan.startup.mode'");
+    let bounded = bounded.replace("'topic' = 'out'", "'topic' = 'out', 'sink.parallelism' = '1'");
+    let job = submit(&cluster, &bounded, &["-p", "2"]);
+    job_in_state(&cluster, &job, JobState::Finished).await;
+    let chains = &cluster.weir_json(&["job", "show", &job])["chains"];
+    assert_eq!([0, 1, 2].map(|chain| chains[chain]["parallelism"].as_u64()), [2, 2, 1].map(Some));
+    assert_eq!(each_once(&topics.read("out").await), expected(&rows));
+    topics.nothing_undecided().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_published_tables_of_nexmark_are_written_and_read_unmodified() {
+    const EVENTS: usize = 5_000;
+    let Some(topics) = Topics::start(&[("nexmark", 2), ("out", 1)]).await else { return };
+    let variables = [
+        ("BOOTSTRAP_SERVERS", topics.brokers.as_str()),
+        ("NEXMARK_TABLE", "kafka"),
+        ("TPS", "10000000"),
+        ("EVENTS_NUM", &EVENTS.to_string()),
+        ("PERSON_PROPORTION", "1"),
+        ("AUCTION_PROPORTION", "3"),
+        ("BID_PROPORTION", "46"),
+    ];
+    let script = |parts: &[&str]| {
+        variables.iter().fold(parts.join("\n"), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
+    };
+    let table = include_str!("../../../testdata/nexmark/ddl_kafka.sql");
+    let generator = include_str!("../../../testdata/nexmark/ddl_gen.sql");
+    let insert = include_str!("../../../testdata/nexmark/insert_kafka.sql");
+    let views = include_str!("../../../testdata/nexmark/ddl_views.sql");
+    let cluster = Cluster::start(1, 2);
+    let writer = submit(&cluster, &script(&[generator, table, insert]), &["-p", "2"]);
+    job_in_state(&cluster, &writer, JobState::Finished).await;
+    let events = topics.read("nexmark").await;
+    let of = |kind: &'static str| events.iter().map(move |event| &event[kind]).filter(|row| row.is_object());
+    assert_eq!(["person", "auction", "bid"].map(|kind| of(kind).count()), [1, 3, 46].map(|share| EVENTS / 50 * share));
+
+    let query = format!(
+        "CREATE TABLE outs (price BIGINT, `dateTime` TIMESTAMP(3), itemName STRING, name STRING)
+         WITH ({}, 'topic' = 'out', 'format' = 'json');
+         INSERT INTO outs SELECT B.price, B.`dateTime`, A.itemName, P.name
+         FROM bid AS B JOIN auction AS A ON B.auction = A.id JOIN person AS P ON A.seller = P.id;",
+        topics.connector()
+    );
+    let reader = submit(&cluster, &script(&[table, views, &query]), &["-p", "2"]);
+    covering(&cluster, &reader, EVENTS).await;
+    drain(&cluster, &reader).await;
+    let by_id = |kind| of(kind).map(|row| (row["id"].as_u64(), row)).collect::<BTreeMap<_, _>>();
+    let (auctions, people) = (by_id("auction"), by_id("person"));
+    let joined = of("bid").filter_map(|bid| {
+        let auction = auctions.get(&bid["auction"].as_u64())?;
+        let seller = people.get(&auction["seller"].as_u64())?;
+        Some(json!({"price": bid["price"], "dateTime": bid["dateTime"], "itemName": auction["itemName"],
+            "name": seller["name"]}))
+    });
+    let joined: Vec<Value> = joined.collect();
+    assert!(joined.len() > EVENTS / 2, "most bids are for auctions that there are: {}", joined.len());
+    assert_eq!(sorted(topics.read("out").await), sorted(joined));
 }

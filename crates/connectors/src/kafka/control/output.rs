@@ -66,11 +66,19 @@ fn told(sink: &CommittedSink, lost: &[OpenTransaction]) -> Error {
     ))
 }
 
-/// Before an attempt writes: refuses time limits that its transactions could only exceed, or that the broker does not allow.
+/// Before an attempt writes: refuses time limits that its transactions could only exceed, or that the broker does not allow. A job that
+/// ends by itself needs no checkpoints: its end commits.
 pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
     let timeout = sink.table.integer(&format!("properties.{TIMEOUT}"), TRANSACTION_TIMEOUT_DEFAULT)?;
     let options = &job.graph.options;
     let interval = options.checkpoint_interval_ms;
+    if let (None, Some(table)) = (interval, crate::endless_table(job)) {
+        return Err(Error::invalid(format!("without checkpoints nothing would be committed to {}", sink.place))
+            .with_detail(format!("table {table} has no end, and the broker aborts a transaction after {timeout} ms"))
+            .with_hint(
+                "SET 'execution.checkpointing.interval' = '10 s', or write with 'sink.delivery-guarantee' = 'at-least-once'.",
+            ));
+    }
     if interval.is_some_and(|interval| interval >= timeout) {
         let what = format!("transactions to {} would time out between two checkpoints", sink.place);
         return Err(Error::invalid(what)

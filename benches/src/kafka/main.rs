@@ -1,0 +1,71 @@
+//! The Kafka harness: jobs between the topics of a real Kafka, beside another engine that runs the same scripts.
+//!
+//! Prints what reading and copying JSON cost, how long a killed TaskManager keeps new rows from being committed, and what many partitions
+//! take of memory. Build with `--release` first, and run `.ci/servers`.
+
+mod recovery;
+mod throughput;
+
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use clap::{Parser, ValueEnum};
+use weir_benches::harness;
+use weir_integration_tests::kafka::Topics;
+use weir_testkit::kafka::{Kafka, Options};
+
+use throughput::{Job, Peer};
+
+/// Measure jobs that read and write Kafka.
+#[derive(Debug, Parser)]
+struct Args {
+    /// What to measure; by default everything
+    scenarios: Vec<Scenario>,
+    /// Bids in the topic that is read
+    #[arg(long, default_value_t = 3_000_000)]
+    records: u64,
+    /// Runs of each job, after one of the other engine to warm it up; kills
+    #[arg(long, default_value_t = 3)]
+    runs: u32,
+    /// A command of the shell that runs a script in another engine until its job has ended; the file is added to it
+    #[arg(long, value_name = "COMMAND", requires = "peer_pid")]
+    peer: Option<String>,
+    /// The process of that engine whose CPU seconds count: its TaskManager
+    #[arg(long, value_name = "PID", requires = "peer")]
+    peer_pid: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Scenario {
+    /// From a topic into nothing
+    Read,
+    /// From a topic into another one, exactly once
+    Copy,
+    /// From a topic of 1,000 partitions into nothing, and into another such topic
+    Partitions,
+    /// From kill -9 of a TaskManager until new rows are committed
+    Recovery,
+}
+
+fn main() -> ExitCode {
+    harness::run(measure(Args::parse()))
+}
+
+async fn measure(args: Args) -> Result<()> {
+    let is_wanted = |scenario| args.scenarios.is_empty() || args.scenarios.contains(&scenario);
+    let kafka = Kafka::start(Options { optimised: true, ..Options::default() }).context("there is no Kafka")?;
+    let topics = Topics::of(kafka, &[]).await;
+    let peer = args.peer.clone().zip(args.peer_pid).map(|(command, pid)| Peer { command, pid });
+    let few = [(Scenario::Read, Job::Read), (Scenario::Copy, Job::Copy)];
+    let few: Vec<Job> = few.into_iter().filter(|(scenario, _)| is_wanted(*scenario)).map(|(_, job)| job).collect();
+    if !few.is_empty() {
+        throughput::measure(&topics, 4, &few, args.records, args.runs, peer.as_ref()).await?;
+    }
+    if is_wanted(Scenario::Recovery) {
+        recovery::measure(&topics, args.runs).await?;
+    }
+    if is_wanted(Scenario::Partitions) {
+        throughput::measure(&topics, 1000, &[Job::Read, Job::Copy], args.records, args.runs, None).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,1 @@
+../../src/blackhole/kind.rs

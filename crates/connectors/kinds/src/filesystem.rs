@@ -1,0 +1,1 @@
+../../src/filesystem/kind.rs

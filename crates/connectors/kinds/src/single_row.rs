@@ -1,0 +1,1 @@
+../../src/single_row/kind.rs

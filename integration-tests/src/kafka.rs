@@ -1,0 +1,124 @@
+//! A real Kafka beside a cluster: its topics as tables, written to, and read as committed readers see them.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use serde_json::Value;
+use weir_kafka_client::{Client, Config, NewRecord, NewTopic, OffsetAt, Producer, Reader, Stage, Topic};
+use weir_testkit::kafka::{Kafka, Listener, Options};
+
+use crate::cluster::DEADLINE;
+use crate::workload::totals_script;
+
+/// A Kafka of one's own, and a client of it.
+#[derive(Debug)]
+pub struct Topics {
+    /// Its processes.
+    pub kafka: Kafka,
+    /// It reads what is committed.
+    pub client: Client,
+    /// Where jobs find it.
+    pub brokers: String,
+}
+
+impl Topics {
+    /// Starts Kafka with these topics and their numbers of partitions; none, after a message, where it is not installed.
+    pub async fn start(topics: &[(&str, i32)]) -> Option<Self> {
+        Some(Self::of(Kafka::start(Options::default())?, topics).await)
+    }
+
+    /// The same in one that runs already.
+    pub async fn of(kafka: Kafka, topics: &[(&str, i32)]) -> Self {
+        let brokers = kafka.bootstrap(Listener::Plaintext);
+        let properties = [("bootstrap.servers", brokers.as_str()), ("isolation.level", "read_committed")];
+        let properties = BTreeMap::from(properties.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let client = Client::new(Config::from_properties(&properties).expect("properties"));
+        let all = Self { kafka, client, brokers };
+        for (topic, partitions) in topics {
+            all.create(topic, *partitions).await;
+        }
+        all
+    }
+
+    /// Creates a topic.
+    pub async fn create(&self, topic: &str, partitions: i32) {
+        self.client.create_topic(&NewTopic::new(topic, partitions)).await.expect(topic);
+    }
+
+    /// The options that all tables of this Kafka have.
+    pub fn connector(&self) -> String {
+        format!("'connector' = 'kafka', 'properties.bootstrap.servers' = '{}'", self.brokers)
+    }
+
+    /// [`totals_script`] from the topic `in` to the topic `out`, exactly once.
+    pub fn totals_script(&self, checkpoint_interval: &str) -> String {
+        let connector = self.connector();
+        totals_script(checkpoint_interval)
+            .replace(
+                "'connector' = 'stream-store', 'stream' = 'test/in'",
+                &format!("{connector}, 'topic' = 'in', 'scan.startup.mode' = 'earliest-offset'"),
+            )
+            .replace(
+                "'connector' = 'stream-store', 'stream' = 'test/out'",
+                &format!("{connector}, 'topic' = 'out', 'sink.delivery-guarantee' = 'exactly-once'"),
+            )
+            .replace(", 'sink.partitions' = '2'", "")
+    }
+
+    /// Appends rows to one partition, or to all in turn: one that is left empty would hold event time back, and nothing would be written.
+    pub async fn append(&self, topic: &str, partition: Option<i32>, rows: &[Value]) {
+        let mut producer = Producer::open(&self.client).await.expect("a producer");
+        let topics = self.client.describe(&[topic]).await.expect("the topic");
+        let all: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
+        for (row, turn) in rows.iter().zip(all.iter().cycle()) {
+            let (partition, value) = (partition.or(Some(turn.partition)), row.to_string());
+            let record = NewRecord { topic, partition, value: Some(value.as_bytes()), ..NewRecord::default() };
+            producer.send(&record).await.expect("a record");
+        }
+        producer.flush().await.expect("all records");
+    }
+
+    /// What is committed to a topic.
+    pub async fn read(&self, topic: &str) -> Vec<Value> {
+        let topics = self.client.describe(&[topic]).await.expect("the topic");
+        let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
+        let mut ends = self.client.offsets(&partitions, OffsetAt::Latest).await.expect("its end");
+        ends.retain(|_, end| *end > 0);
+        let mut reader = Reader::new(&self.client);
+        ends.keys().for_each(|partition| reader.add(partition.clone(), 0));
+        let mut rows = Vec::new();
+        while !ends.is_empty() {
+            let batch = tokio::time::timeout(DEADLINE, reader.next()).await.expect("in time").expect("records");
+            let values = batch.records().map(|record| record.value.expect("a value"));
+            rows.extend(values.map(|value| serde_json::from_slice::<Value>(value).expect("JSON")));
+            if ends.get(&batch.partition).is_some_and(|end| batch.next_offset >= *end) {
+                ends.remove(&batch.partition);
+            }
+        }
+        rows
+    }
+
+    /// Waits until a job has written something that is not decided yet.
+    pub async fn something_undecided(&self) {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            let found = self.client.open_transactions("weir-").await;
+            if found.iter().flatten().any(|transaction| transaction.stage == Stage::Open) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "no transaction is open: {found:#?}");
+        }
+    }
+
+    /// Waits until no transaction holds readers up.
+    pub async fn nothing_undecided(&self) {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            let left = self.client.open_transactions("weir-").await.expect("transactions");
+            if left.iter().all(|transaction| transaction.stage == Stage::Aborted) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{left:#?}");
+        }
+    }
+}
