@@ -134,7 +134,7 @@ impl Watched {
     }
 
     fn view(&self) -> View {
-        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag } =
+        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits: _ } =
             self.metrics.progress(self.id.clone());
         View {
             subtask: subtask.to_string(),

@@ -1,5 +1,7 @@
 //! Jobs as tables, text and JSON.
 
+use std::cmp::Reverse;
+
 use serde_json::{Value, json};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::shapes;
@@ -118,6 +120,39 @@ fn chain_name(name: &str) -> String {
     }
 }
 
+/// Rows that the table of splits has at most.
+const SPLITS_MAX: usize = 20;
+
+/// The splits for which event time waits in vain, then those that are furthest behind.
+fn splits_text(chains: &[pb::Chain]) -> String {
+    let subtasks = chains.iter().flat_map(|chain| chain.subtasks.iter().map(move |subtask| (chain, subtask)));
+    // What a subtask has said last is not so any more when it has ended.
+    let running = subtasks.filter(|(_, subtask)| subtask.state == "RUNNING");
+    let mut splits: Vec<_> =
+        running.flat_map(|(chain, subtask)| subtask.splits.iter().map(move |split| (chain, subtask, split))).collect();
+    splits.sort_by_key(|(.., split)| (split.silent_ms.is_none(), Reverse(split.lag.unwrap_or(0)), split.watermark_ms));
+    let Some((.., worst)) = splits.first() else { return String::new() };
+    let rows = splits.iter().take(SPLITS_MAX).map(|(chain, subtask, split)| {
+        vec![
+            chain.name.split(" → ").next().unwrap_or_default().to_owned(),
+            subtask.index.to_string(),
+            split.split.clone(),
+            split.lag.map(count).unwrap_or_default(),
+            time::watermark(split.watermark_ms),
+            split.silent_ms.map(|ms| format!("{} s", ms / 1000)).unwrap_or_default(),
+        ]
+    });
+    let header = &["source", "subtask", "partition", "lag", "watermark", "silent for"];
+    let mut text = format!("\n{}", output::table(header, &[1, 3, 5], rows));
+    if splits.len() > SPLITS_MAX {
+        text += "… and more, which --json has.\n";
+    }
+    if worst.silent_ms.is_some() {
+        text += "Event time waits for silent partitions. To go on without them: SET 'table.exec.source.idle-timeout' = '10 s'.\n";
+    }
+    text
+}
+
 /// A job with all its parts, for people.
 pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     let mut text = jobs_table(job.summary.as_slice());
@@ -158,6 +193,7 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
         &[1, 4, 5, 6, 7, 9],
         rows,
     );
+    text += &splits_text(&job.chains);
     if !job.recent_snapshots.is_empty() {
         text.push('\n');
         text += &snapshots_table(&job.recent_snapshots);
@@ -171,6 +207,30 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn silent_partitions_come_before_those_that_are_behind_and_say_what_to_set() {
+        let shown = |state: &str, splits: &[(&str, u64, Option<u64>)]| {
+            let split =
+                |(split, lag, silent_ms): &(&str, u64, Option<u64>)| weir_proto::pb::common::v1::SplitProgress {
+                    split: (*split).to_owned(),
+                    lag: Some(*lag),
+                    watermark_ms: i64::MIN,
+                    silent_ms: *silent_ms,
+                };
+            let splits = splits.iter().map(split).collect();
+            let subtasks = vec![pb::Subtask { state: state.to_owned(), splits, ..pb::Subtask::default() }];
+            let chain = pb::Chain { name: "Source(a) → Sink(b)".to_owned(), subtasks, ..pb::Chain::default() };
+            let text = splits_text(&[chain]);
+            text.lines().skip(2).map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
+        };
+        let splits = [("t-0", 5, None), ("t-1", 70, None), ("t-2", 0, Some(12_345))];
+        assert_eq!(shown("RUNNING", &splits[..2]), ["Source(a) 0 t-1 70 -", "Source(a) 0 t-0 5 -"]);
+        let all = shown("RUNNING", &splits);
+        assert_eq!(all[0], "Source(a) 0 t-2 0 - 12 s");
+        assert!(all[3].contains("'table.exec.source.idle-timeout'"), "{all:?}");
+        assert!(shown("CANCELLED", &splits).is_empty());
+    }
 
     #[test]
     fn tables_have_the_ends_of_long_chains() {

@@ -68,8 +68,8 @@ pub trait Source {
     /// For a failure of the job: a malformed record, a truncated offset. Lost connections are retried within.
     async fn next(&mut self) -> Result<SourceEvent>;
 
-    /// How many records are left to read of those that there are for now; none: it cannot tell.
-    fn lag(&self) -> Option<u64> {
+    /// How many records of a split are left to read of those that there are for now; none: it cannot tell.
+    fn lag(&self, _split: usize) -> Option<u64> {
         None
     }
 

@@ -114,6 +114,21 @@ pub struct SubtaskProgress {
     pub state_bytes: u64,
     /// For a source, records that it has left to read for now; none: it cannot tell.
     pub lag: Option<u64>,
+    /// For a source, splits that are behind or silent; of many, the worst.
+    pub splits: Vec<SplitProgress>,
+}
+
+/// Where a split of a source stands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SplitProgress {
+    /// Its name, such as that of a topic's partition.
+    pub split: String,
+    /// Records that are left to read for now; none: the source cannot tell.
+    pub lag: Option<u64>,
+    /// Its event time; `i64::MIN` before its first row.
+    pub watermark_ms: i64,
+    /// For how long it has brought nothing while event time waits for it; none: not for long.
+    pub silent_ms: Option<u64>,
 }
 
 /// Stop an attempt.

@@ -178,6 +178,7 @@ impl Leader {
                     watermark_ms: progress.map_or(i64::MIN, |progress| progress.watermark_ms),
                     state_bytes: progress.map_or(0, |progress| progress.state_bytes),
                     lag: progress.and_then(|progress| progress.lag),
+                    splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
                 });
             }
             let names = chain.operators.iter().filter_map(|id| record.graph.operator(*id));

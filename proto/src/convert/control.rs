@@ -6,7 +6,7 @@ pub mod parts;
 
 use weir_types::control::{
     AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Registered, Registration, RetainSubtasks,
-    SnapshotDeclined, SnapshotOutcome, SubtaskProgress, SubtaskStatus, TriggerBarrier,
+    SnapshotDeclined, SnapshotOutcome, SplitProgress, SubtaskProgress, SubtaskStatus, TriggerBarrier,
 };
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::{
@@ -76,7 +76,8 @@ impl TryFrom<pb::SubtaskStatus> for SubtaskStatus {
 
 impl From<&SubtaskProgress> for pb::SubtaskProgress {
     fn from(progress: &SubtaskProgress) -> Self {
-        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag } = progress;
+        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits } =
+            progress;
         Self {
             subtask: Some(subtask.into()),
             rows_in: *rows_in,
@@ -85,6 +86,7 @@ impl From<&SubtaskProgress> for pb::SubtaskProgress {
             watermark_ms: *watermark_ms,
             state_bytes: *state_bytes,
             lag: *lag,
+            splits: splits.iter().map(Into::into).collect(),
         }
     }
 }
@@ -93,9 +95,24 @@ impl TryFrom<pb::SubtaskProgress> for SubtaskProgress {
     type Error = Error;
 
     fn try_from(progress: pb::SubtaskProgress) -> Result<Self> {
-        let pb::SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag } = progress;
+        let pb::SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits } =
+            progress;
         let subtask = required("subtask", subtask)?.try_into()?;
-        Ok(Self { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag })
+        let splits = splits.into_iter().map(Into::into).collect();
+        Ok(Self { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits })
+    }
+}
+
+impl From<&SplitProgress> for crate::pb::common::v1::SplitProgress {
+    fn from(SplitProgress { split, lag, watermark_ms, silent_ms }: &SplitProgress) -> Self {
+        Self { split: split.clone(), lag: *lag, watermark_ms: *watermark_ms, silent_ms: *silent_ms }
+    }
+}
+
+impl From<crate::pb::common::v1::SplitProgress> for SplitProgress {
+    fn from(progress: crate::pb::common::v1::SplitProgress) -> Self {
+        let crate::pb::common::v1::SplitProgress { split, lag, watermark_ms, silent_ms } = progress;
+        Self { split, lag, watermark_ms, silent_ms }
     }
 }
 

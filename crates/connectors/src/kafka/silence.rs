@@ -1,9 +1,10 @@
 //! Partitions that bring nothing. Event time waits for each that is not idle, and by default none ever is: whoever wonders why windows do not end
-//! finds in the log for whom they wait.
+//! finds in the log and in a metric for whom they wait.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use metrics::{Gauge, gauge};
 use tokio::time::Instant;
 use tracing::info;
 use weir_kafka_client::TopicPartition;
@@ -15,6 +16,25 @@ const NAMED_AFTER: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Silence {
     since: BTreeMap<TopicPartition, Instant>,
+    /// Those that were named, and have brought nothing since.
+    named: BTreeMap<TopicPartition, Named>,
+}
+
+/// The metric of a partition is 1 for as long as this lives.
+struct Named(Gauge);
+
+impl Named {
+    fn new(table: &str, partition: &TopicPartition) -> Self {
+        let gauge = gauge!("weir_source_silent", "table" => table.to_owned(), "split" => partition.to_string());
+        gauge.set(1.0);
+        Self(gauge)
+    }
+}
+
+impl Drop for Named {
+    fn drop(&mut self) {
+        self.0.set(0.0);
+    }
 }
 
 impl Silence {
@@ -22,13 +42,17 @@ impl Silence {
     pub(super) fn ends(&mut self, partition: &TopicPartition, now: Instant) {
         match self.since.get_mut(partition) {
             Some(since) => *since = now,
-            None => drop(self.since.insert(partition.clone(), now)),
+            None => {
+                self.named.remove(partition);
+                self.since.insert(partition.clone(), now);
+            }
         }
     }
 
     /// A partition is not read any more.
     pub(super) fn forget(&mut self, partition: &TopicPartition) {
         self.since.remove(partition);
+        self.named.remove(partition);
     }
 
     /// When the next partition is to be named.
@@ -37,20 +61,23 @@ impl Silence {
     }
 
     /// Those that are to be named now. They are once, until they have brought something again.
-    fn due_at(&mut self, now: Instant) -> Vec<String> {
+    fn due_at(&mut self, table: &str, now: Instant) -> Vec<String> {
         let due: Vec<TopicPartition> = self
             .since
             .iter()
             .filter(|(_, since)| **since + NAMED_AFTER <= now)
             .map(|(partition, _)| partition.clone())
             .collect();
-        due.iter().for_each(|partition| self.forget(partition));
+        for partition in &due {
+            self.since.remove(partition);
+            self.named.insert(partition.clone(), Named::new(table, partition));
+        }
         due.iter().map(ToString::to_string).collect()
     }
 
     /// Names them.
     pub(super) fn tell(&mut self, table: &str, now: Instant) {
-        let partitions = self.due_at(now).join(", ");
+        let partitions = self.due_at(table, now).join(", ");
         info!(
             table,
             %partitions,
@@ -74,10 +101,12 @@ mod tests {
         silence.ends(&b, begin);
         silence.ends(&b, after(30));
         assert_eq!(silence.due(), Some(after(60)));
-        assert_eq!(silence.due_at(after(60)), ["t-0"]);
+        assert_eq!(silence.due_at("t", after(60)), ["t-0"]);
         assert_eq!(silence.due(), Some(after(90)));
+        assert_eq!(Vec::from_iter(silence.named.keys()), [&a]);
         silence.ends(&a, after(70));
-        assert_eq!(silence.due_at(after(200)), ["t-0", "t-1"]);
+        assert!(silence.named.is_empty());
+        assert_eq!(silence.due_at("t", after(200)), ["t-0", "t-1"]);
         assert_eq!(silence.due(), None);
     }
 }

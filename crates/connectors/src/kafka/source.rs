@@ -240,8 +240,8 @@ impl Source for KafkaSource {
         }
     }
 
-    fn lag(&self) -> Option<u64> {
-        Some(self.splits.iter().map(Split::left).sum())
+    fn lag(&self, split: usize) -> Option<u64> {
+        self.splits.get(split).map(Split::left)
     }
 
     fn awaits_splits(&self) -> bool {

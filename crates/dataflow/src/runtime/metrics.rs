@@ -2,8 +2,11 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use tokio::time::Instant;
 use weir_types::control::SubtaskProgress;
 use weir_types::ids::SubtaskId;
+
+use crate::runtime::split_metrics::SplitsMetrics;
 
 /// Counters since the subtask started.
 #[derive(Debug)]
@@ -16,6 +19,8 @@ pub struct SubtaskMetrics {
     pub late_rows: AtomicU64,
     /// Records that a source has left to read for now; [`u64::MAX`]: it cannot tell.
     pub lag: AtomicU64,
+    /// The splits of a source.
+    pub splits: SplitsMetrics,
     /// Event time.
     pub watermark_ms: AtomicI64,
     /// State in memory.
@@ -33,6 +38,7 @@ impl Default for SubtaskMetrics {
             rows_out: AtomicU64::new(0),
             late_rows: AtomicU64::new(0),
             lag: AtomicU64::new(u64::MAX),
+            splits: SplitsMetrics::default(),
             watermark_ms: AtomicI64::new(i64::MIN),
             state_bytes: AtomicU64::new(0),
             busy_us: AtomicU64::new(0),
@@ -52,6 +58,7 @@ impl SubtaskMetrics {
             watermark_ms: self.watermark_ms.load(Ordering::Relaxed),
             state_bytes: self.state_bytes.load(Ordering::Relaxed),
             lag: Some(self.lag.load(Ordering::Relaxed)).filter(|lag| *lag != u64::MAX),
+            splits: self.splits.noteworthy(Instant::now()),
         }
     }
 }

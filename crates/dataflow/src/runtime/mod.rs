@@ -10,4 +10,5 @@ pub mod memory;
 pub mod metrics;
 pub mod plan;
 pub mod source_reader;
+mod split_metrics;
 pub mod subtask;

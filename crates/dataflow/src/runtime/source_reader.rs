@@ -12,6 +12,8 @@
 //! yet. Where they may come, having read all that there are is idleness, and no end.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -23,6 +25,8 @@ use crate::element::{Batch, Watermark};
 use crate::operators::calc::{Calc, Rest};
 use crate::operators::watermark::{Reading, WatermarkGenerator};
 use crate::runtime::exchange::BatchLimits;
+use crate::runtime::metrics::SubtaskMetrics;
+use crate::runtime::split_metrics::SplitMetrics;
 use crate::runtime::subtask::Work;
 use crate::source::{Source, SourceEvent};
 
@@ -44,17 +48,22 @@ struct Split {
     /// Since when something is left to read, or may be.
     backlog_since: Option<Instant>,
     idle: bool,
+    metrics: Option<Arc<SplitMetrics>>,
 }
 
 impl Split {
     fn new(position: SplitPosition, now: Instant) -> Self {
-        Self { position, active_at: now, backlog_since: None, idle: false }
+        Self { position, active_at: now, backlog_since: None, idle: false, metrics: None }
+    }
+
+    /// Since when it has had nothing to read; none if it has, or if event time does not wait for it.
+    fn awaited_since(&self) -> Option<Instant> {
+        (!self.idle && self.backlog_since.is_none() && !self.position.finished).then_some(self.active_at)
     }
 
     /// When it turns idle if nothing comes.
     fn idle_at(&self, timeout: Duration) -> Option<Instant> {
-        let may_turn = !self.idle && self.backlog_since.is_none() && !self.position.finished;
-        may_turn.then(|| self.active_at + timeout)
+        self.awaited_since().map(|since| since + timeout)
     }
 }
 
@@ -140,9 +149,18 @@ impl SourceReader {
         self.rows_read
     }
 
-    /// How many records are left to read for now, if the source can tell.
-    pub fn lag(&self) -> Option<u64> {
-        self.source.lag()
+    /// Says how far behind the splits are, and for which event time waits.
+    pub fn report(&mut self, metrics: &SubtaskMetrics) {
+        let mut total = None;
+        for (index, split) in self.splits.iter_mut().enumerate() {
+            let lag = self.source.lag(index);
+            total = lag.map(|lag| lag + total.unwrap_or(0)).or(total);
+            let awaited_since = split.awaited_since().filter(|_| self.rules.watermark.is_some());
+            let Split { position, active_at, metrics: own, .. } = split;
+            let own = own.get_or_insert_with(|| metrics.splits.add(&position.split, *active_at));
+            own.set(lag, position.event_time_ms(), awaited_since);
+        }
+        metrics.lag.store(total.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Where every split stands.

@@ -326,3 +326,21 @@ fn an_empty_split_that_came_to_others_holds_nothing_up_in_the_next_attempt_eithe
     assert_eq!(reader.found(backlog(1, true), 0), NOTHING);
     assert_eq!(reader.rows(0, &[100], 0), ["rows [100]", "watermark 90"]);
 }
+
+#[test]
+fn a_split_is_named_as_silent_while_event_time_waits_for_it_in_vain() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b"), at_start("c")], Some(60_000));
+    let metrics = SubtaskMetrics::default();
+    let silent = |reader: &mut Scenario, at_ms| {
+        reader.reader.report(&metrics);
+        let named = metrics.splits.noteworthy(reader.at(at_ms));
+        named.iter().map(|split| format!("{} {}", split.split, split.silent_ms.unwrap())).collect::<Vec<_>>()
+    };
+    assert_eq!(silent(&mut reader, 9_999), NOTHING);
+    reader.rows(0, &[100], 15_000);
+    reader.found(backlog(2, false), 15_000);
+    assert_eq!(silent(&mut reader, 20_000), ["b 20000"]);
+    assert_eq!(silent(&mut reader, 30_000), ["b 30000", "a 15000"]);
+    reader.timer(60_000);
+    assert_eq!(silent(&mut reader, 60_000), ["a 45000"]);
+}

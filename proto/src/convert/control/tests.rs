@@ -60,6 +60,7 @@ fn what_a_task_manager_says_survives_the_wire() {
             watermark_ms: -4,
             state_bytes: 5,
             lag: Some(6),
+            splits: vec![SplitProgress { split: "t-0".into(), lag: Some(6), watermark_ms: -7, silent_ms: Some(8) }],
         }]),
         FromTaskManager::Status(status),
         FromTaskManager::SnapshotAcked(acknowledgement()),

@@ -102,6 +102,12 @@ impl Subtask {
     async fn wake(&mut self, room: bool) -> Result<Wake> {
         let deadline = self.deadline(room);
         let listening = room && self.work.is_empty() && self.is_reading();
+        if let Input::Source(reader) = &mut self.input
+            && self.work.is_empty()
+        {
+            // Nothing may come for long.
+            reader.report(&self.metrics);
+        }
         let timer = async {
             match deadline {
                 Some(deadline) => sleep_until(deadline).await,
@@ -417,9 +423,6 @@ impl Subtask {
         metrics.late_rows.store(totals.late_rows, Ordering::Relaxed);
         metrics.state_bytes.store(totals.state_bytes, Ordering::Relaxed);
         metrics.watermark_ms.store(self.chain.watermark().0, Ordering::Relaxed);
-        if let Input::Source(reader) = &self.input {
-            metrics.lag.store(reader.lag().unwrap_or(u64::MAX), Ordering::Relaxed);
-        }
         metrics.busy_us.fetch_add(micros(started.elapsed()), Ordering::Relaxed);
     }
 

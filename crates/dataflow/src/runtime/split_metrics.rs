@@ -1,0 +1,104 @@
+//! How far behind the splits of a source are, and for which of them event time waits in vain. The compute thread stores atomics, and takes the
+//! lock only when splits come; silence is counted by whoever reads, as nothing runs in a subtask to which nothing comes.
+
+use std::cmp::Reverse;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_types::control::SplitProgress;
+
+/// A split is silent that has brought nothing for so long.
+const SILENT_AFTER: Duration = Duration::from_secs(10);
+/// A heartbeat names no more splits of one subtask.
+const NAMED_MAX: usize = 64;
+/// Stands for none.
+const NONE: u64 = u64::MAX;
+
+/// The splits of one subtask.
+#[derive(Debug, Default)]
+pub struct SplitsMetrics(Mutex<Vec<Arc<SplitMetrics>>>);
+
+/// One split.
+#[derive(Debug)]
+pub(super) struct SplitMetrics {
+    split: String,
+    added_at: Instant,
+    lag: AtomicU64,
+    watermark_ms: AtomicI64,
+    /// Since when event time waits for it to bring something, in ms after `added_at`.
+    awaited_since_ms: AtomicU64,
+}
+
+impl SplitsMetrics {
+    /// A split is read from now on.
+    pub(super) fn add(&self, split: &str, added_at: Instant) -> Arc<SplitMetrics> {
+        let added = Arc::new(SplitMetrics {
+            split: split.to_owned(),
+            added_at,
+            lag: AtomicU64::new(NONE),
+            watermark_ms: AtomicI64::new(i64::MIN),
+            awaited_since_ms: AtomicU64::new(NONE),
+        });
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&added));
+        added
+    }
+
+    /// Those that are silent, the earliest watermark first; then those that are behind, the furthest first.
+    pub fn noteworthy(&self, now: Instant) -> Vec<SplitProgress> {
+        let splits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found: Vec<SplitProgress> = splits.iter().filter_map(|split| split.if_noteworthy(now)).collect();
+        found.sort_by_key(|split| (split.silent_ms.is_none(), Reverse(split.lag.unwrap_or(0)), split.watermark_ms));
+        found.truncate(NAMED_MAX);
+        found
+    }
+}
+
+impl SplitMetrics {
+    pub(super) fn set(&self, lag: Option<u64>, watermark_ms: i64, awaited_since: Option<Instant>) {
+        self.lag.store(lag.unwrap_or(NONE), Relaxed);
+        self.watermark_ms.store(watermark_ms, Relaxed);
+        let since_ms = awaited_since.map(|since| millis(since.saturating_duration_since(self.added_at)));
+        self.awaited_since_ms.store(since_ms.unwrap_or(NONE), Relaxed);
+    }
+
+    fn if_noteworthy(&self, now: Instant) -> Option<SplitProgress> {
+        let known = |value: &AtomicU64| Some(value.load(Relaxed)).filter(|value| *value != NONE);
+        let lag = known(&self.lag);
+        let is_behind = lag.is_some_and(|lag| lag > 0);
+        let now_ms = millis(now.saturating_duration_since(self.added_at));
+        let silent_ms = known(&self.awaited_since_ms).map(|since_ms| now_ms.saturating_sub(since_ms));
+        let silent_ms = silent_ms.filter(|ms| !is_behind && *ms >= millis(SILENT_AFTER));
+        let watermark_ms = self.watermark_ms.load(Relaxed);
+        (is_behind || silent_ms.is_some()).then(|| SplitProgress {
+            split: self.split.clone(),
+            lag,
+            watermark_ms,
+            silent_ms,
+        })
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(NONE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_many_splits_the_silent_ones_and_those_furthest_behind_are_named() {
+        let (splits, start) = (SplitsMetrics::default(), Instant::now());
+        for lag in 0..100 {
+            splits.add(&format!("lag {lag}"), start).set(Some(lag), 7, (lag > 0).then_some(start));
+        }
+        splits.add("later", start).set(Some(0), 5, Some(start));
+        splits.add("earlier", start).set(None, 3, Some(start));
+        let named = splits.noteworthy(start + SILENT_AFTER);
+        let names: Vec<&str> = named.iter().map(|split| split.split.as_str()).collect();
+        assert_eq!((&names[..3], names.len(), names[63]), (&["earlier", "later", "lag 99"][..], 64, "lag 38"));
+        assert_eq!([1, 2].map(|place| named[place].silent_ms), [Some(10_000), None]);
+    }
+}
