@@ -356,10 +356,11 @@ impl Client {
                     Some(id) => self.cluster.coordinator(Coordinated::Transaction, id).await?,
                     None => To::Anybody,
                 };
-                let (code, producer_id, epoch) = if self.config().two_phase_commit && transactional_id.is_some() {
-                    self.init_two_phase(to, &request).await?
-                } else {
-                    self.cluster.ask(to, (0, 5), &request, |fields, _| answers::producer(fields)).await?
+                let may_try = transactional_id.is_some() && self.config().two_phase_commit != Some(false);
+                let two_phase = if may_try { self.init_two_phase(to, &request).await? } else { None };
+                let (code, producer_id, epoch) = match two_phase {
+                    Some(answer) => answer,
+                    None => self.cluster.ask(to, (0, 5), &request, |fields, _| answers::producer(fields)).await?,
                 };
                 check(code, || match transactional_id {
                     Some(id) => format!("transaction '{id}' could not be begun"),
@@ -379,12 +380,21 @@ impl Client {
 const TWO_PHASE: i16 = 6;
 
 impl Client {
-    /// Has the broker keep transactions open until somebody ends them (KIP-939).
-    async fn init_two_phase(&self, to: To, request: &InitProducerIdRequest) -> Result<(i16, i64, i16)> {
+    /// Has the broker keep transactions open until somebody ends them (KIP-939). None if it cannot or will not, unless that is demanded.
+    async fn init_two_phase(&self, to: To, request: &InitProducerIdRequest) -> Result<Option<(i16, i64, i16)>> {
+        let is_demanded = self.config().two_phase_commit == Some(true);
         let (broker, mut connection) = self.cluster.connect(to).await?;
-        let version = connection.version::<InitProducerIdRequest>((TWO_PHASE, TWO_PHASE)).map_err(|error| {
-            error.with_hint("This broker has no two-phase commit: leave out transaction.two.phase.commit.enable.")
-        })?;
+        let version = match connection.version::<InitProducerIdRequest>((TWO_PHASE, TWO_PHASE)) {
+            Ok(version) => version,
+            Err(error) if is_demanded => {
+                let hint = "This broker has no two-phase commit: leave out transaction.two.phase.commit.enable.";
+                return Err(error.with_hint(hint));
+            }
+            Err(_) => {
+                self.cluster.give_back(broker, connection);
+                return Ok(None);
+            }
+        };
         let body = |frame: &mut BytesMut| {
             request.encode(frame, version - 1).map_err(io::Error::other)?;
             // The number of tagged fields, which is 0, moves behind the flags: with two-phase commit, without keeping what is open.
@@ -397,7 +407,10 @@ impl Client {
         let answer = connection.call_with::<InitProducerIdRequest, _>(version, patience, body, answers::producer);
         let answer = answer.await.inspect_err(|_| self.cluster.drop_idle(broker))?;
         self.cluster.give_back(broker, connection);
-        Ok(answer)
+        // So answers a broker on which it is switched off, or whose access lists do not grant it.
+        let is_refused =
+            ResponseError::try_from_code(answer.0) == Some(ResponseError::TransactionalIdAuthorizationFailed);
+        Ok((is_demanded || !is_refused).then_some(answer))
     }
 }
 

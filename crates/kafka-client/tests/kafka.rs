@@ -253,7 +253,7 @@ async fn with_two_phase_commit_a_transaction_waits_for_ever() {
     let settings = &[("unstable.api.versions.enable", "true"), ("transaction.two.phase.commit.enable", "true")];
     let Some(kafka) = Kafka::start(Options { settings, ..Options::default() }) else { return };
     let forever = ("transaction.two.phase.commit.enable", "true");
-    let client = client(&kafka, &[("isolation.level", "read_committed"), ("transaction.timeout.ms", "1"), forever]);
+    let client = client(&kafka, &[("isolation.level", "read_committed"), ("transaction.timeout.ms", "1")]);
     client.create_topic(&NewTopic::new("kept", 1)).await.unwrap();
     let mut producer = Producer::open(&client).await.unwrap();
     producer.begin("kept").await.unwrap();
@@ -265,9 +265,31 @@ async fn with_two_phase_commit_a_transaction_waits_for_ever() {
     assert_eq!(client.end(&prepared, true).await.unwrap(), Outcome::WasCommitted);
     assert_eq!(read(&client, "kept").await, numbers(0..10));
 
+    assert_eq!(timeout_ms(&self::client(&kafka, &[forever]), "demanded").await, i32::MAX);
+    assert_eq!(timeout_ms(&self::client(&kafka, &[(forever.0, "false")]), "declined").await, 60_000);
+
     let Some(kafka) = Kafka::shared() else { return };
     let error = self::client(kafka, &[forever]).fence("kept").await.unwrap_err();
     assert_eq!(error.code, Code::Unsupported);
+}
+
+#[tokio::test]
+async fn where_two_phase_commit_is_switched_off_transactions_have_a_time_limit() {
+    let settings = &[("unstable.api.versions.enable", "true")];
+    let Some(kafka) = Kafka::start(Options { settings, ..Options::default() }) else { return };
+    assert_eq!(timeout_ms(&client(&kafka, &[]), "limited").await, 60_000);
+    let demanding = client(&kafka, &[("transaction.two.phase.commit.enable", "true")]);
+    assert_eq!(demanding.fence("demanded").await.unwrap_err().code, Code::FailedPrecondition);
+}
+
+/// The time limit that the broker gives a transaction of this name, to a new topic of this name.
+async fn timeout_ms(client: &Client, name: &str) -> i32 {
+    client.create_topic(&NewTopic::new(name, 1)).await.unwrap();
+    let mut producer = Producer::open(client).await.unwrap();
+    producer.begin(name).await.unwrap();
+    write(&mut producer, name, 0..1).await;
+    producer.prepare().await.unwrap().unwrap();
+    client.open_transactions(name).await.unwrap()[0].timeout_ms
 }
 
 #[tokio::test]

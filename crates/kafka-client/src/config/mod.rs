@@ -34,8 +34,8 @@ pub struct Config {
     pub offset_reset: Option<OffsetReset>,
     /// `isolation.level`: whether readers are given only what is committed.
     pub read_committed: bool,
-    /// `transaction.timeout.ms`: the broker aborts transactions that have been open for so long. It waits for ever with
-    /// `transaction.two.phase.commit.enable`, which Kafka has not released yet.
+    /// `transaction.timeout.ms`: the broker aborts transactions that have been open for so long. With two-phase commit it
+    /// waits for ever.
     pub transaction_timeout: Duration,
     /// Names of properties that have no effect here, such as those of Java's classes.
     pub unused: Vec<String>,
@@ -45,8 +45,9 @@ pub struct Config {
     pub(crate) patience: Patience,
     pub(crate) fetch: Fetch,
     pub(crate) produce: Produce,
-    /// `transaction.two.phase.commit.enable`: the broker never aborts a transaction by itself.
-    pub(crate) two_phase_commit: bool,
+    /// `transaction.two.phase.commit.enable`: the broker never aborts a transaction by itself. None: where the broker has it
+    /// and allows it.
+    pub(crate) two_phase_commit: Option<bool>,
 }
 
 /// Where a broker listens.
@@ -155,7 +156,7 @@ impl Config {
                 compression: given.choice("compression.type", &Compression::NAMES)?.unwrap_or(Compression::None),
                 delivery_timeout: given.duration("delivery.timeout.ms", 120_000)?,
             },
-            two_phase_commit: given.flag("transaction.two.phase.commit.enable", false)?,
+            two_phase_commit: given.switch("transaction.two.phase.commit.enable")?,
             unused: given.unused(),
         })
     }

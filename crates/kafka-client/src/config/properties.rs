@@ -31,7 +31,12 @@ impl<'a> Properties<'a> {
     }
 
     pub(super) fn flag(&mut self, name: &str, default: bool) -> Result<bool> {
-        Ok(self.choice(name, &[("true", true), ("false", false)])?.unwrap_or(default))
+        Ok(self.switch(name)?.unwrap_or(default))
+    }
+
+    /// A flag without a default.
+    pub(super) fn switch(&mut self, name: &str) -> Result<Option<bool>> {
+        self.choice(name, &[("true", true), ("false", false)])
     }
 
     /// One of several words, in capitals or not.
