@@ -91,7 +91,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
             NodeKind::Sink(SinkNode { table, .. }) => (sink_spec(table)?, format!("Sink({})", table.name)),
         };
         let edges = edges(&nodes, index, &ids, &mut single, graph.options.parallelism);
-        let parallelism_max = is_single(&node.kind).then_some(Parallelism::ONE);
+        let parallelism_max = is_single(&node.kind).then_some(Parallelism::ONE).or(sink_parallelism(&node.kind));
         let schema = Arc::clone(&schemas[&index]);
         graph.operators.push(Operator { id: ids[&index], uid: node.uid.clone(), name, spec, schema, parallelism_max });
         graph.edges.extend(edges);
@@ -215,6 +215,13 @@ fn edges(
         // Several inputs are never joined one by one with a single subtask: the job may come to run at another parallelism.
         let narrow = single.contains(from) && (!alone || parallelism != Parallelism::ONE);
         let exchange = match &node.kind {
+            // Its subtasks may be fewer than those before it. Records of one key stay in order, and so do updates without one.
+            NodeKind::Sink(sink) if sink_parallelism(&node.kind).is_some() && !(alone && single.contains(from)) => {
+                match sink.record_key(&node.columns) {
+                    keys if keys.is_empty() && !sink.updating => Exchange::Rebalance,
+                    keys => Exchange::Hash { keys },
+                }
+            }
             // Updates of one row must not overtake one another.
             NodeKind::Sink(SinkNode { updating: true, .. }) if narrow && !alone => Exchange::Hash { keys: Vec::new() },
             // Nor may records of one key, nor rows that the query has put in order.
@@ -253,4 +260,11 @@ fn is_single(node: &NodeKind) -> bool {
         NodeKind::Source(table) => table.is_read_in_order(),
         node => node.keys(0).is_some_and(<[usize]>::is_empty),
     }
+}
+
+/// The most subtasks that a table wants to be written by.
+fn sink_parallelism(node: &NodeKind) -> Option<Parallelism> {
+    let NodeKind::Sink(sink) = node else { return None };
+    let most = sink.table.connector.integer("sink.parallelism", 0).ok()?;
+    Parallelism::new(u32::try_from(most).ok()?).ok()
 }

@@ -1,6 +1,7 @@
 //! Tables of `kafka` and `upsert-kafka`: scripts for Flink are taken as they are, and what cannot be is refused when it is planned.
 
 use weir_sql::{PlanContext, plan};
+use weir_types::graph::Exchange;
 
 use super::refusals;
 
@@ -27,6 +28,7 @@ fn options_that_make_no_sense_are_refused_with_what_does() {
         (COLUMNS, format!("{kafka}, 'key.format' = 'debezium-json', 'key.fields' = 'k'"), "a key has no changes"),
         (COLUMNS, format!("{kafka}, 'key.format' = 'json', 'key.fields' = 'k', 'key.fields-prefix' = 'k'"), "EXCEPT_KEY"),
         (COLUMNS, format!("{kafka}, 'sink.partitioner' = 'org.mine.Partitioner'"), "It takes 'default', 'fixed' or 'round-robin'"),
+        (COLUMNS, format!("{kafka}, 'sink.parallelism' = '0'"), "a sink needs a subtask"),
         (COLUMNS, "'connector' = 'kafka', 'topic' = 't'".to_owned(), "needs the option 'value.format'"),
         (COLUMNS, "'connector' = 'kafka', 'topic' = 't', 'format' = 'xml'".to_owned(), "there is no format 'xml'"),
         (COLUMNS, "'connector' = 'kafka', 'format' = 'json'".to_owned(), "needs the option 'topic'"),
@@ -79,4 +81,29 @@ fn tables_of_flinks_documentation_are_taken_and_their_secrets_are_not_shown() {
     let planned = plan(&format!("{clicks}{totals}{query}"), &PlanContext::default()).expect("a plan");
     let shown = format!("{}{:?}", planned.explain, planned.graph);
     assert!(shown.contains("upsert-kafka") && shown.contains("******") && !shown.contains("geheim"), "{shown}");
+}
+
+#[test]
+fn sink_parallelism_limits_the_sink_alone_and_keeps_keys_in_order() {
+    let planned = |options: &str, query: &str| {
+        let kafka = "'connector' = 'kafka', 'properties.bootstrap.servers' = 'b:9092'";
+        let script = format!(
+            "SET 'parallelism.default' = '4';
+             CREATE TABLE a (k INT, v BIGINT) WITH ({kafka}, 'topic' = 'a', 'format' = 'json');
+             CREATE TABLE b (k INT, v BIGINT) WITH ({kafka}, 'topic' = 'b', {options});
+             INSERT INTO b {query};"
+        );
+        let graph = plan(&script, &PlanContext::default()).unwrap().graph;
+        let into_sink = graph.edges.last().unwrap().exchange.clone();
+        (graph.chains().iter().map(|chain| chain.parallelism.get()).collect::<Vec<_>>(), into_sink)
+    };
+    let (all, counts) = ("SELECT * FROM a", "SELECT k, COUNT(*) FROM a GROUP BY k");
+    let two = "'format' = 'json', 'sink.parallelism' = '2'";
+    assert_eq!(planned("'format' = 'json'", all), (vec![4], Exchange::Chained));
+    assert_eq!(planned(two, all), (vec![4, 2], Exchange::Rebalance));
+    assert_eq!(planned("'format' = 'json', 'sink.parallelism' = '9'", all), (vec![4, 4], Exchange::Rebalance));
+    let keyed = format!("{two}, 'key.format' = 'json', 'key.fields' = 'k'");
+    assert_eq!(planned(&keyed, all), (vec![4, 2], Exchange::Hash { keys: vec![0] }));
+    let changes = "'format' = 'debezium-json', 'sink.parallelism' = '2'";
+    assert_eq!(planned(changes, counts), (vec![4, 4, 2], Exchange::Hash { keys: Vec::new() }));
 }

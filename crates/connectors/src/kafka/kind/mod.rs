@@ -53,6 +53,7 @@ const KEY: &str = "key.";
 /// Its value for sinks whose output may be lost, and written again.
 const NO_GUARANTEE: &str = "none";
 const FLUSH_ROWS: &str = "sink.buffer-flush.max-rows";
+const WRITERS: &str = "sink.parallelism";
 const FLUSH_INTERVAL: &str = "sink.buffer-flush.interval";
 
 struct Kafka(&'static Descriptor);
@@ -236,6 +237,9 @@ fn check_sink(table: &ConnectorSpec) -> Result<(), Refusal> {
             let hint = "It takes 'default', 'fixed' or 'round-robin'; Java classes do not run here.";
             return refused(PARTITIONER, "there is no such partitioner", hint);
         }
+    }
+    if table.integer(WRITERS, 1).is_ok_and(|writers| writers == 0) {
+        return refused(WRITERS, "a sink needs a subtask", "Leave 'sink.parallelism' out, or set it to 1 or more.");
     }
     let flush =
         |key: &str, value: Result<u64>| value.map(|value| value > 0).map_err(|error| Refusal::of_option(key, error));

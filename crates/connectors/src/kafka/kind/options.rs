@@ -76,9 +76,9 @@ const SOURCE_PARALLELISM: OptionSpec = OptionSpec::optional(
     "taken for Flink's sake: a source has as many subtasks as its job",
 );
 const SINK_PARALLELISM: OptionSpec = OptionSpec::optional(
-    "sink.parallelism",
+    super::WRITERS,
     OptionKind::Integer,
-    "taken for Flink's sake: a sink has as many subtasks as its job",
+    "sink: the most subtasks that write; never more than the job has",
 );
 const GUARANTEE: OptionSpec = OptionSpec::optional(
     DELIVERY_GUARANTEE,
