@@ -223,7 +223,7 @@ async fn a_split_that_was_read_to_its_end_may_be_truncated() {
 }
 
 #[tokio::test]
-async fn another_store_in_the_place_of_the_jobs_condemns_no_snapshot_and_jobs_wait_for_theirs() {
+async fn another_store_in_the_place_of_the_jobs_marks_no_snapshot_damaged_and_jobs_wait_for_theirs() {
     let mut cluster = Cluster::new();
     let (streams, mut jobmanager, mut worker) = started(&mut cluster).await;
     let (job, deployment) = jobmanager.run_on(&mut worker, script(&["clicks"])).await;

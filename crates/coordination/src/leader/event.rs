@@ -56,7 +56,7 @@ pub enum Then {
     /// What a verification has found is in the catalogue.
     Verified(SnapshotId),
     /// What keeps somebody from restoring a snapshot is in the catalogue.
-    Condemned(RestoreId, SnapshotId, Error),
+    Unrestorable(RestoreId, SnapshotId, Error),
     /// The job is to have another parallelism: it is restarted.
     Rescaled(Box<Rescaling>),
     /// What was decided about a job's output has been carried out.

@@ -150,7 +150,7 @@ impl Core {
 
     /// Enters into the catalogue what keeps a snapshot from being restored.
     fn mark_damaged(&mut self, turn: &mut Turn<'_>, job: &JobId, command: Command) {
-        let Some(snapshot) = log_condemned(Some(job), &command).cloned() else { return };
+        let Some(snapshot) = log_damaged(Some(job), &command).cloned() else { return };
         if let Some(live) = self.jobs.get_mut(job) {
             live.start.suspected = Some(snapshot);
         }
@@ -186,7 +186,7 @@ pub(super) fn cut_off(snapshot: SnapshotId, error: &Error) -> Command {
 }
 
 /// Says which snapshot will not be restored any more, and why, in the name of the job that wanted it if there is one.
-pub(super) fn log_condemned<'a>(job: Option<&JobId>, command: &'a Command) -> Option<&'a SnapshotId> {
+pub(super) fn log_damaged<'a>(job: Option<&JobId>, command: &'a Command) -> Option<&'a SnapshotId> {
     let job = job.map(ToString::to_string);
     let snapshot = match command {
         Command::Verified { snapshot, damage, .. } => {

@@ -248,7 +248,9 @@ impl Core {
             Then::ManifestGranted(job, snapshot) => self.publish_draft(turn, &job, snapshot, reply),
             Then::MarkedDamaged(job) => self.on_marked_damaged(turn, &job, reply),
             Then::Verified(snapshot) => self.on_verdict_committed(turn, snapshot, reply),
-            Then::Condemned(restore, snapshot, error) => self.on_condemned(turn, restore, &snapshot, error),
+            Then::Unrestorable(restore, snapshot, error) => {
+                self.on_unrestorable_committed(turn, restore, &snapshot, error)
+            }
             Then::Rescaled(rescaling) => self.on_rescaled(turn, *rescaling, reply),
             Then::OutputCommitted(job) => self.on_output_committed(turn, &job, reply),
             Then::Enforced => self.on_enforced(turn, reply),

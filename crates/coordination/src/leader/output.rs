@@ -54,7 +54,7 @@ impl Core {
 
     /// That a decision was carried out is in the log; there may be the next one.
     pub(super) fn on_output_committed(&mut self, turn: &mut Turn<'_>, job: &JobId, reply: Reply) {
-        turn.reach("output.discharged");
+        turn.reach("output.committed");
         self.chores.end(&Chore::Output(job.clone()));
         self.on_changed(turn, reply);
         self.commit_output(turn, job);

@@ -11,7 +11,7 @@ use weir_types::{Code, Error, Result};
 
 use super::Core;
 use super::event::{Effect, RestoreId, Then, Unprepared};
-use super::fallback::{cut_off, damaged, log_condemned};
+use super::fallback::{cut_off, damaged, log_damaged};
 use super::turn::Turn;
 use crate::metadata::{Command, Reply, SnapshotEntry};
 
@@ -114,12 +114,18 @@ impl Core {
                 return turn.act(Effect::RestoreRefused(restore, error));
             }
         };
-        let Some(snapshot) = log_condemned(None, &command).cloned() else { return };
-        turn.commit(command, Then::Condemned(restore, snapshot, error));
+        let Some(snapshot) = log_damaged(None, &command).cloned() else { return };
+        turn.commit(command, Then::Unrestorable(restore, snapshot, error));
     }
 
     /// What is wrong with a snapshot is entered: whoever restores from it is told the same from now on.
-    pub(super) fn on_condemned(&self, turn: &mut Turn<'_>, restore: RestoreId, snapshot: &SnapshotId, error: Error) {
+    pub(super) fn on_unrestorable_committed(
+        &self,
+        turn: &mut Turn<'_>,
+        restore: RestoreId,
+        snapshot: &SnapshotId,
+        error: Error,
+    ) {
         let known = turn.entry(snapshot).and_then(|entry| entry.check_restorable().err());
         turn.act(Effect::RestoreRefused(restore, known.unwrap_or(error)));
     }

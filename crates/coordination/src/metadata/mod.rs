@@ -26,7 +26,7 @@ mod record;
 mod recovery;
 mod requests;
 mod roots;
-mod shared;
+mod shared_files;
 mod snapshots;
 mod usage;
 
@@ -55,7 +55,7 @@ pub use record::{JobRecord, ReaderGroup, RestoreRecord, SnapshotEntry, SourceRec
 pub use recovery::{Fallback, PassedOver, Recovery, RecoveryPoint};
 pub use requests::{Answered, Requests};
 pub use roots::moved;
-pub use shared::{Account, SharedFiles, SharedRecord};
+pub use shared_files::{Account, SharedFiles, SharedRecord};
 pub use usage::Usage;
 
 /// What is decided otherwise than older builds did, counted up; their logs are read as they were meant.

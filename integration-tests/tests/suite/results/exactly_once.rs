@@ -122,7 +122,7 @@ async fn a_jobmanager_killed_between_any_two_steps_commits_once_what_was_complet
         ("snapshot.completed", true),
         ("output.due", true),
         ("output.settled", true),
-        ("output.discharged", true),
+        ("output.committed", true),
     ] {
         let proof = steps.arm("jobmanager", step);
         goes_on(&steps.cluster, &steps.job, steps.attempt).await;
@@ -247,7 +247,7 @@ async fn a_bounded_job_ends_finished_with_all_of_its_output_whoever_is_killed_at
         ("tm-1", "subtask.finished"),
         ("jobmanager", "output.due"),
         ("jobmanager", "output.settled"),
-        ("jobmanager", "output.discharged"),
+        ("jobmanager", "output.committed"),
     ] {
         let mut cluster = Cluster::start(2, 1);
         let rows = readings(0, 2 * ROWS);

@@ -12,7 +12,7 @@ use weir_types::ids::{GroupName, JobId, PinHolder, SnapshotId};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::stream::StreamName;
 
-use super::shared::{JobDirectory, KnownShared, strays};
+use super::shared_files::{JobDirectory, KnownShared, strays};
 
 /// What is there.
 #[derive(Debug, Default)]

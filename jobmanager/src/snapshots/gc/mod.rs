@@ -7,7 +7,7 @@
 
 mod directories;
 mod judge;
-mod shared;
+mod shared_files;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -185,7 +185,7 @@ impl Collector {
     async fn found(&self) -> Result<Found> {
         let roots = (PathBuf::from(&self.checkpoint_root), PathBuf::from(&self.savepoint_root));
         let (jobs, checkpoints, savepoints) = storage::blocking(move || {
-            let jobs = shared::job_directories(&roots.0);
+            let jobs = shared_files::job_directories(&roots.0);
             Ok((jobs, directories::checkpoints_below(&roots.0), directories::savepoints_below(&roots.1)))
         })
         .await?;
