@@ -63,6 +63,13 @@ impl Leader {
     fn begin(&self, effect: Effect) {
         let store = self.store.clone();
         match effect {
+            Effect::Prepare { record, attempt, placements, prepared, pins_start, retained } => {
+                self.decide(async move {
+                    let ready =
+                        prepare::ready_sources(&store, &record, attempt, &prepared, pins_start, &retained).await;
+                    Decide::Prepared { job: record.id, attempt, placements, prepared: ready.map(|()| prepared) }
+                })
+            }
             Effect::RollBack { record, placements, prepared } => self.decide(async move {
                 let ready = async {
                     output::settle(&store, &record, &record.rollback()).await?;
@@ -96,10 +103,9 @@ impl Leader {
     fn begin_below_roots(&self, effect: Effect) {
         let (store, roots) = (self.store.clone(), self.roots());
         match effect {
-            Effect::Prepare { record, attempt, placements, point, retained } => self.decide(async move {
-                let point = point.map(|point| *point);
-                let prepared = prepare::attempt(&store, &roots, &record, attempt, point, &retained).await;
-                Decide::Prepared { job: record.id, attempt, placements, prepared }
+            Effect::ReadSnapshot { record, attempt, placements, point } => self.decide(async move {
+                let read = prepare::read_snapshot(&store, &roots, &record, *point).await;
+                Decide::SnapshotRead { job: record.id, attempt, placements, read }
             }),
             Effect::StartGroups { record, snapshot, directory, deadline, superseded } => self.decide(async move {
                 let started = async {

@@ -58,20 +58,15 @@ pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<Held, U
     roots.within(&restoring.record.directory, read).await.map_err(damaged)
 }
 
-/// Notes which snapshot it is, wherever it lies. One of the catalogue that was named by a detour, as by a link, is that
-/// very one; a copy is not, and nobody needs to hold the original for it.
+/// Notes which snapshot it is, wherever it lies; see [`Restoring::identify`].
 ///
 /// # Errors
 /// If file work was broken off.
 pub(crate) async fn identified(mut restoring: Restoring, held: &Held, node: &Node<Machine>) -> Result<Restoring> {
     let Manifest { job, barrier, nonce, .. } = &held.manifest;
-    let record = &mut restoring.record;
-    record.taken = Some(Taken { job: job.clone(), barrier: *barrier, nonce: nonce.clone() });
-    let known = node.read(|machine| {
-        let entry = machine.0.snapshots.values().find(|entry| entry.nonce == *nonce && entry.failure.is_none())?;
-        Some((entry.id.clone(), entry.directory.clone()))
-    });
-    if let Some((snapshot, directory)) = known.filter(|_| record.snapshot.is_none()) {
+    let taken = Taken { job: job.clone(), barrier: *barrier, nonce: nonce.clone() };
+    if let Some((snapshot, directory)) = node.read(|machine| restoring.identify(&machine.0, taken)) {
+        let record = &mut restoring.record;
         let places = [record.directory.clone(), directory.clone()];
         if storage::blocking(move || Ok(is_one_place(&places))).await? {
             (record.snapshot, record.directory) = (Some(snapshot), directory);

@@ -1,4 +1,4 @@
-//! Attempts of jobs: preparing, committing and deploying them, and what the scheduler decides about them.
+//! Attempts of jobs: deploying and ending them, and what the scheduler decides about them.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,11 @@ use weir_types::job::{JobChange, JobFailure};
 use weir_types::store::StoreAddress;
 
 use super::Core;
-use super::event::{Effect, Prepared, Then, Unprepared};
+use super::event::{Effect, Then};
 use super::turn::Turn;
 use crate::checkpoint::{self, RunningAttempt, SourcePlan, SubtaskKey};
-use crate::metadata::{Command, JobRecord, RecoveryPoint, Reply, SourceRecord, StartAttempt};
+use crate::metadata::{Command, JobRecord, Reply, SourceRecord};
+use crate::restore::Prepared;
 use crate::scheduler::{self, Action};
 
 impl Core {
@@ -88,28 +89,6 @@ impl Core {
         }
     }
 
-    /// Starts the attempt that waits, unless a snapshot is in flight, which may become what the attempt starts from, or
-    /// the one that it would start from is being looked at, or new splits are on their way into the log.
-    pub(super) fn start_pending(&mut self, turn: &mut Turn<'_>, job: &JobId) {
-        let Some(live) = self.jobs.get_mut(job) else { return };
-        let awaits = live.start.suspected.is_some() || live.discovery.is_committing();
-        if live.coordinator.in_flight().is_some() || awaits {
-            return;
-        }
-        let Some((attempt, placements)) = live.pending_start.take() else { return };
-        let Some(mut record) = turn.record(job) else { return };
-        if let Some(parallelism) = self.scheduler.parallelism(job) {
-            record.set_parallelism(parallelism);
-        }
-        match live.start.next(turn, job, attempt) {
-            Ok(point) => {
-                let retained = self.scheduler.retained_by(job);
-                turn.act(Effect::Prepare { record, attempt, placements, point: point.map(Box::new), retained });
-            }
-            Err(error) => self.schedule(turn, scheduler::Event::Broken(job.clone(), attempt, error)),
-        }
-    }
-
     /// Lets a drained attempt end, unless a snapshot is in flight.
     pub(super) fn finish_pending(&mut self, turn: &mut Turn<'_>, job: &JobId) {
         let idle = self.jobs.get_mut(job).filter(|live| live.coordinator.in_flight().is_none());
@@ -121,43 +100,8 @@ impl Core {
     }
 
     /// Whether an attempt is still to run: it may have been cancelled, or broken, meanwhile.
-    fn is_wanted(&self, job: &JobId, attempt: Attempt) -> bool {
+    pub(super) fn is_wanted(&self, job: &JobId, attempt: Attempt) -> bool {
         self.scheduler.attempt(job) == Some(attempt) && !self.scheduler.task_managers_of(job).is_empty()
-    }
-
-    pub(super) fn on_prepared(
-        &mut self,
-        turn: &mut Turn<'_>,
-        job: JobId,
-        attempt: Attempt,
-        placements: Vec<Placement>,
-        prepared: Result<Prepared, Unprepared>,
-    ) {
-        if let Some(ended) = turn.job(&job).filter(|job| job.state.is_terminal()) {
-            // It has its groups again.
-            return turn.act(Effect::DeleteGroups(Box::new(ended.clone())));
-        }
-        if !self.is_wanted(&job, attempt) {
-            return;
-        }
-        match prepared {
-            Ok(prepared) => {
-                let point = self.jobs.get(&job).and_then(|live| live.start.point.as_ref());
-                let start = StartAttempt {
-                    job: job.clone(),
-                    attempt,
-                    placements: placements.clone(),
-                    splits: prepared.splits.clone(),
-                    from: point.map(RecoveryPoint::name),
-                    passed_over: point.map(|point| point.passed_over.clone()).unwrap_or_default(),
-                    parallelism: self.scheduler.parallelism(&job),
-                    markers: true,
-                };
-                let then = Then::Deploy(job, attempt, placements, Box::new(prepared));
-                turn.commit(Command::StartAttempt(start), then);
-            }
-            Err(unprepared) => self.on_unprepared(turn, job, attempt, unprepared),
-        }
     }
 
     pub(super) fn on_attempt_committed(

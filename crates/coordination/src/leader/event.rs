@@ -4,15 +4,16 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use weir_types::control::{FromTaskManager, Registration, ToTaskManager};
-use weir_types::deployment::{Placement, Restore, SplitAssignment};
+use weir_types::deployment::{Placement, SplitAssignment};
 use weir_types::ids::{Attempt, JobId, OperatorUid, Parallelism, RequestId, SnapshotId, TaskManagerId};
 use weir_types::output::Settlement;
-use weir_types::snapshot::SplitPosition;
+use weir_types::snapshot::{OperatorSnapshot, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
 use crate::checkpoint::{self, Contents, SubtaskKey};
 use crate::metadata::{Command, Import, JobRecord, RecoveryPoint, Reply, SnapshotEntry};
+use crate::restore::Prepared;
 use crate::scheduler;
 
 use super::rescales::{Rescale, Rescaling};
@@ -72,15 +73,6 @@ pub enum Amount {
     Ahead,
     /// What cannot be done without.
     Needed,
-}
-
-/// What an attempt starts with.
-#[derive(Clone, Debug, Default)]
-pub struct Prepared {
-    /// Who reads what, and from where.
-    pub splits: Vec<SplitAssignment>,
-    /// The state that it takes in.
-    pub restore: Option<Restore>,
 }
 
 /// Why an attempt cannot start.
@@ -191,7 +183,18 @@ pub enum Event {
         /// When it is given up, by the leader's clock.
         deadline: Millis,
     },
-    /// All that an attempt needs was read.
+    /// The manifest of the snapshot that an attempt starts from was read.
+    SnapshotRead {
+        /// The job.
+        job: JobId,
+        /// Which attempt.
+        attempt: Attempt,
+        /// Where it is to run.
+        placements: Vec<Placement>,
+        /// What every subtask had contributed, or why that is not known.
+        read: Result<Vec<OperatorSnapshot>, Unprepared>,
+    },
+    /// The sources of an attempt are ready to be read as it is laid out.
     Prepared {
         /// The job.
         job: JobId,
@@ -200,7 +203,7 @@ pub enum Event {
         /// Where it is to run.
         placements: Vec<Placement>,
         /// What it needs, or why that is not there.
-        prepared: Result<Prepared, Unprepared>,
+        prepared: Result<Box<Prepared>, Unprepared>,
     },
     /// What older attempts have left is settled, or could not be: a new one may be deployed.
     RolledBack {
@@ -331,7 +334,19 @@ pub enum Effect {
     SnapshotEnded(SnapshotId),
     /// The first try to remove a snapshot has come to its end: it is gone, or will be.
     RemovalTried(SnapshotId),
-    /// Reads what an attempt starts from, and divides its splits. Answered by [`Event::Prepared`].
+    /// Reads the manifest of the snapshot that an attempt starts from. Answered by [`Event::SnapshotRead`].
+    ReadSnapshot {
+        /// The job.
+        record: Box<JobRecord>,
+        /// The attempt.
+        attempt: Attempt,
+        /// Where it is to run.
+        placements: Vec<Placement>,
+        /// The snapshot.
+        point: Box<RecoveryPoint>,
+    },
+    /// Looks whether the sources still hold what a snapshot goes on from, and gives them to the readers of an attempt. Answered by
+    /// [`Event::Prepared`].
     Prepare {
         /// The job, at the parallelism of the attempt.
         record: Box<JobRecord>,
@@ -339,8 +354,10 @@ pub enum Effect {
         attempt: Attempt,
         /// Where it is to run.
         placements: Vec<Placement>,
-        /// What it starts from; none: it begins without state.
-        point: Option<Box<RecoveryPoint>>,
+        /// What it starts with.
+        prepared: Box<Prepared>,
+        /// Where it starts is to be pinned: no snapshot of the job's own holds that.
+        pins_start: bool,
         /// Subtasks that it takes over: they read on where they are.
         retained: BTreeSet<SubtaskKey>,
     },

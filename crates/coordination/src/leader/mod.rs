@@ -2,7 +2,7 @@
 //!
 //! The JobManager's shell carries that out on the log, the store, storage and TaskManagers; the simulation of whole clusters does
 //! the same on fakes. Each part owns what it knows: [`sessions`] who is there, [`jobs`] and [`attempts`] what goes on,
-//! [`snapshots`] the steps of each one, [`grants`] what it may write, [`sweeps`] and [`removals`] what goes, [`output`] what is
+//! [`restores`] and [`fallback`] what it goes on from, [`snapshots`] the steps of each one, [`grants`] what it may write, [`sweeps`] and [`removals`] what goes, [`output`] what is
 //! committed of sinks, [`discovery`] which new splits are read, [`policies`] what is due, [`rescales`]
 //! and [`verifications`] what users ask for, [`chores`] what is tried until it succeeds.
 //!
@@ -24,6 +24,7 @@ mod output;
 mod policies;
 mod removals;
 mod rescales;
+mod restores;
 mod sessions;
 mod snapshots;
 mod sweeps;
@@ -46,14 +47,14 @@ use weir_types::time::Millis;
 use crate::checkpoint::{self, Coordinator};
 use crate::deadlines::Deadlines;
 use crate::metadata::{Reply, State};
-use crate::restore::{Asked, Restoring};
+pub use crate::restore::Prepared;
 use crate::scheduler::{self, Scheduler};
 use crate::watched::Watched;
 
 use chores::{Chore, Chores};
 use counters::Counters;
 pub use counters::JobCounters;
-pub use event::{Amount, Draft, Effect, Event, Prepared, RestoreId, SessionId, Then, Unprepared};
+pub use event::{Amount, Draft, Effect, Event, RestoreId, SessionId, Then, Unprepared};
 use grants::Grants;
 use jobs::LiveJob;
 use policies::Policies;
@@ -203,6 +204,9 @@ impl Core {
             Event::Unrestorable { restore, snapshot, why } => self.on_unrestorable(turn, restore, snapshot, why),
             Event::Marked(snapshot) => self.remove_snapshot(turn, &snapshot),
             Event::Import { import, deadline } => self.import(turn, import, deadline),
+            Event::SnapshotRead { job, attempt, placements, read } => {
+                self.on_snapshot_read(turn, job, attempt, placements, read);
+            }
             Event::Prepared { job, attempt, placements, prepared } => {
                 self.on_prepared(turn, job, attempt, placements, prepared);
             }
@@ -325,15 +329,6 @@ impl Core {
     /// The jobs that go on, or of which a snapshot does.
     pub fn jobs(&self) -> impl Iterator<Item = (&JobId, &Coordinator)> {
         self.jobs.iter().map(|(job, live)| (job, &live.coordinator))
-    }
-
-    /// A restore that somebody wants, as far as it is known before the snapshot is read.
-    ///
-    /// # Errors
-    /// If there is no such snapshot, or if it cannot be restored.
-    pub fn restore(&self, state: &State, asked: Asked<'_>) -> Result<Restoring> {
-        let slots_free = self.sessions.everybody().map(|id| self.scheduler.slots_free(id)).sum();
-        Restoring::new(state, asked, slots_free)
     }
 
     /// What the subtasks of a job have said last of their progress.

@@ -11,9 +11,10 @@ use weir_types::output::Settlement;
 
 use super::Core;
 use super::chores::Chore;
-use super::event::{Effect, Prepared, Then};
+use super::event::{Effect, Then};
 use super::turn::Turn;
 use crate::metadata::{Command, JobRecord, Reply};
+use crate::restore::Prepared;
 use crate::scheduler;
 
 impl Core {

@@ -1,4 +1,4 @@
-//! Snapshots that users want verified, and what that, or a restore that fails, finds out about them.
+//! Snapshots that users want verified, and what that finds out about them.
 //!
 //! Invariants: one snapshot is read at a time, for everybody who asks meanwhile; what was found is in the catalogue before anybody
 //! hears of it. A client that goes away aborts nothing.
@@ -10,8 +10,7 @@ use weir_types::snapshot::{SnapshotState, Verifier};
 use weir_types::{Code, Error, Result};
 
 use super::Core;
-use super::event::{Effect, RestoreId, Then, Unprepared};
-use super::fallback::{cut_off, damaged, log_damaged};
+use super::event::{Effect, Then};
 use super::turn::Turn;
 use crate::metadata::{Command, Reply, SnapshotEntry};
 
@@ -95,38 +94,5 @@ impl Core {
     /// What a verification has found is in the catalogue; or the snapshot was deleted meanwhile: then that says nothing.
     pub(super) fn on_verdict_committed(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId, reply: Reply) {
         turn.act(Effect::VerificationEnded(snapshot, reply.map(drop)));
-    }
-
-    /// A restore that somebody wants, or wants to see the plan of, is not possible. What was found wrong with the snapshot, by this
-    /// process itself, is entered into the catalogue before anybody is told.
-    pub(super) fn on_unrestorable(
-        &mut self,
-        turn: &mut Turn<'_>,
-        restore: RestoreId,
-        snapshot: Option<SnapshotId>,
-        why: Unprepared,
-    ) {
-        let is_complete = |id: &SnapshotId| turn.entry(id).is_some_and(|entry| entry.state == SnapshotState::Completed);
-        let (command, error) = match (why, snapshot.filter(is_complete)) {
-            (Unprepared::Damaged(error), Some(snapshot)) => (damaged(snapshot, error.clone()), error),
-            (Unprepared::CutOff(error), Some(snapshot)) => (cut_off(snapshot, &error), error),
-            (Unprepared::Damaged(error) | Unprepared::CutOff(error) | Unprepared::Failed(error), _) => {
-                return turn.act(Effect::RestoreRefused(restore, error));
-            }
-        };
-        let Some(snapshot) = log_damaged(None, &command).cloned() else { return };
-        turn.commit(command, Then::Unrestorable(restore, snapshot, error));
-    }
-
-    /// What is wrong with a snapshot is entered: whoever restores from it is told the same from now on.
-    pub(super) fn on_unrestorable_committed(
-        &self,
-        turn: &mut Turn<'_>,
-        restore: RestoreId,
-        snapshot: &SnapshotId,
-        error: Error,
-    ) {
-        let known = turn.entry(snapshot).and_then(|entry| entry.check_restorable().err());
-        turn.act(Effect::RestoreRefused(restore, known.unwrap_or(error)));
     }
 }

@@ -4,6 +4,7 @@
 //! Invariant: state is matched by uid and by the ids and types of its columns, never by names. Whatever the snapshot holds
 //! is taken by an operator, or listed as dropped, or the reason of a refusal.
 
+mod layout;
 mod sources;
 mod tables;
 mod wanted;
@@ -20,6 +21,8 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
 use crate::metadata::SourceRecord;
+pub use layout::Prepared;
+pub(crate) use layout::lay_out;
 pub use wanted::{Asked, Into, Restoring};
 
 /// A snapshot as its manifest and the headers of its files describe it.

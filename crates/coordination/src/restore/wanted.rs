@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use weir_types::ids::{OperatorUid, StoreId};
-use weir_types::output::Place;
+use weir_types::graph::JobGraph;
+use weir_types::ids::{OperatorUid, SnapshotId, StoreId};
+use weir_types::output::{CommittedSink, Place};
 use weir_types::quota::{QuotaLevel, or_default};
 use weir_types::restore::ClaimMode;
 use weir_types::snapshot::SourcePositions;
@@ -11,7 +12,7 @@ use weir_types::time::Millis;
 use weir_types::{Result, location};
 
 use super::Terms;
-use crate::metadata::{JobRecord, RestoreRecord, State};
+use crate::metadata::{JobRecord, RestoreRecord, State, Taken};
 
 /// What a user names.
 #[derive(Clone, Copy, Debug)]
@@ -44,16 +45,16 @@ pub struct Restoring {
 /// The job that is to start, as far as quotas and claims look at it.
 #[derive(Clone, Copy, Debug)]
 pub struct Into<'a> {
-    /// Its name.
-    pub name: &'a str,
+    /// What it does, and what it is called.
+    pub graph: &'a JobGraph,
     /// Who submits it.
     pub owner: &'a str,
     /// Where its quotas apply.
     pub namespace: &'a str,
     /// Whose the snapshot is to be.
     pub claim: ClaimMode,
-    /// Where its output must not repeat what is committed there.
-    pub places: &'a [Place],
+    /// Its output may repeat what is committed already.
+    pub allow_duplicates: bool,
 }
 
 impl Restoring {
@@ -96,17 +97,31 @@ impl Restoring {
         })
     }
 
+    /// Notes which snapshot it is, by its manifest. If it was named by a directory that the catalogue does not know, but the catalogue
+    /// has that snapshot, this is its id and directory there: storage alone knows whether that is the same place, as behind a link,
+    /// or whether this is a copy, for which nobody needs to hold the original.
+    pub fn identify(&mut self, state: &State, taken: Taken) -> Option<(SnapshotId, String)> {
+        let nonce = &self.record.taken.insert(taken).nonce;
+        if self.record.snapshot.is_some() {
+            return None;
+        }
+        let entry = state.snapshots.values().find(|entry| entry.nonce == *nonce && entry.failure.is_none())?;
+        Some((entry.id.clone(), entry.directory.clone()))
+    }
+
     /// With what the catalogue and the quotas have to say to it. The log entry that creates the job is checked alike.
     #[must_use]
     pub fn judged(mut self, now: Millis, state: &State, into: Into<'_>) -> Self {
-        let Into { name, owner, namespace, claim, places } = into;
-        let levels = QuotaLevel::of(&or_default(namespace.to_owned()), &or_default(owner.to_owned()), name);
+        let Into { graph, owner, namespace, claim, allow_duplicates } = into;
+        let sinks = CommittedSink::of(graph).into_iter().filter(|_| !allow_duplicates);
+        let places: Vec<Place> = sinks.map(|sink| sink.place).collect();
+        let levels = QuotaLevel::of(&or_default(namespace.to_owned()), &or_default(owner.to_owned()), &graph.name);
         let entry = self.record.snapshot.as_ref().and_then(|snapshot| state.snapshots.get(snapshot));
         let bytes = entry.map_or(0, |entry| entry.bytes);
         self.record.claim = claim;
         self.terms.claim = claim;
         self.terms.refused.extend(state.check_restore(&self.record).err());
-        self.terms.refused.extend(state.check_repeated(&self.record, places).err());
+        self.terms.refused.extend(state.check_repeated(&self.record, &places).err());
         self.terms.quota = state.restore_needs(now, &self.record, &levels, bytes);
         self
     }

@@ -84,7 +84,7 @@ impl World {
             let session =
                 Session { manager: id, leadership, broken: false, stalled_until: 0, down_at: now, up_at: now };
             world.sessions.insert(number, session);
-            world.tell_leader(leadership, false, Event::Registered { registration, session: SessionId(number) });
+            world.tell_leader(leadership, Event::Registered { registration, session: SessionId(number) });
         });
     }
 
@@ -154,10 +154,10 @@ impl World {
             self.seen("a message is repeated");
             let late = self.random.below(300);
             self.after(late, move |world| {
-                world.tell_leader(leadership, false, Event::Message { from, session: SessionId(session), message })
+                world.tell_leader(leadership, Event::Message { from, session: SessionId(session), message })
             });
         }
-        self.tell_leader(leadership, false, Event::Message { from, session: SessionId(session), message });
+        self.tell_leader(leadership, Event::Message { from, session: SessionId(session), message });
     }
 
     /// What was under way is lost; both sides notice, sooner or later.
@@ -169,7 +169,7 @@ impl World {
         let task_manager = manager.clone();
         self.after(up, move |world| {
             let (session, reason) = (SessionId(number), "its connection broke".to_owned());
-            world.tell_leader(leadership, false, Event::SessionClosed { task_manager, session, reason });
+            world.tell_leader(leadership, Event::SessionClosed { task_manager, session, reason });
         });
         self.after(down, move |world| {
             if let Some(manager) = world.managers.get_mut(&manager).filter(|manager| manager.session == Some(number)) {

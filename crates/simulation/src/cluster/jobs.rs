@@ -10,9 +10,10 @@ use weir_types::graph::{
     ConnectorSpec, Edge, Exchange, JobGraph, JobOptions, Operator, OperatorSpec, Output, ScalarExpr, SinkSpec,
     SourceSpec, WatermarkSpec,
 };
-use weir_types::ids::{ChainId, GroupName, JobId, OperatorId, Parallelism, PartitionId, RequestId};
+use weir_types::ids::{ChainId, GroupName, JobId, OperatorId, Parallelism, PartitionId, RequestId, SnapshotId};
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE};
-use weir_types::snapshot::SplitPosition;
+use weir_types::restore::ClaimMode;
+use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::splits;
 use weir_types::stream::{Offset, StreamName};
 
@@ -36,11 +37,23 @@ pub(super) struct JobSpec {
     /// Its sink commits with snapshots; otherwise it writes at once.
     pub(super) transactional: bool,
     pub(super) options: JobOptions,
+    /// What it goes on from; such a job is submitted once, and may be refused.
+    pub(super) restore: Option<RestoreSpec>,
+}
+
+/// A restore that a user wants.
+#[derive(Clone, Debug)]
+pub(super) struct RestoreSpec {
+    pub(super) savepoint: SnapshotId,
+    /// How far its job had read.
+    pub(super) cut: Vec<SourcePositions>,
+    pub(super) claim: ClaimMode,
+    pub(super) allow_duplicates: bool,
 }
 
 impl JobSpec {
-    /// What its user submits, always in the same words.
-    pub(super) fn new_job(&self, store: &Store) -> NewJob {
+    /// What its user submits, always in the same words, with the partitions that there are at a time.
+    pub(super) fn new_job(&self, store: &Store, now: u64) -> NewJob {
         let parallelism = Parallelism::new(self.parallelism).unwrap();
         NewJob {
             request: Some(RequestId::new(format!("submit-{}", self.id)).unwrap()),
@@ -60,11 +73,11 @@ impl JobSpec {
                     name: GroupName::new(format!("group-{}", self.id)).unwrap(),
                     stream: self.stream.clone(),
                 }),
-                splits: self.splits(store, 0),
+                splits: self.splits(store, now),
             }],
             store: None,
             restore: None,
-            allow_duplicates: false,
+            allow_duplicates: self.restore.as_ref().is_some_and(|restore| restore.allow_duplicates),
         }
     }
 

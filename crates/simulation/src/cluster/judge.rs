@@ -9,15 +9,19 @@ use weir_types::Result;
 use weir_types::ids::{JobId, Parallelism, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::quota::{QuotaLevel, QuotaLimits};
+use weir_types::restore::ClaimMode;
 use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions, StopMode};
 use weir_types::splits;
 
+use super::jobs::{JobSpec, RestoreSpec};
 use super::subtask::Sums;
 use super::world::World;
 
 /// How long the disk stays full when all else is well, and within which time whoever wants a snapshot then is answered.
 const FULL_MS: u64 = 8_000;
 const ANSWER_MS: u64 = 4_000;
+/// Jobs of one seed, with those that are restored.
+const JOBS_MAX: usize = 4;
 /// How long everything may take to be whole again, and to end.
 const QUIET_MS: u64 = 30_000;
 
@@ -32,7 +36,7 @@ impl World {
                 continue;
             }
             let request = RequestId::new(format!("r{}", self.next_number())).unwrap();
-            match self.random.below(15) {
+            match self.random.below(17) {
                 0..=3 => self.want(&job, request, SnapshotKind::Savepoint, Trigger::User),
                 4 => self.want(&job, request, SnapshotKind::Checkpoint, Trigger::User),
                 5 => {
@@ -54,6 +58,7 @@ impl World {
                         self.ask_leader(|leader, world| leader.verify(world, snapshot));
                     }
                 }
+                15 | 16 => self.restore_any(),
                 8 if self.random.chance(200) => {
                     let mode = self.random.pick(&[StopMode::Suspend, StopMode::Drain]);
                     self.want(&job, request, SnapshotKind::Savepoint, Trigger::Stop(mode));
@@ -72,7 +77,7 @@ impl World {
 
     fn submit(&mut self, job: &JobId) {
         let unknown = self.ask_leader(|leader, world| leader.job_state(world, job).is_none()).unwrap_or(false);
-        if unknown {
+        if unknown && self.jobs[job].restore.is_none() {
             self.ask_leader(|leader, world| leader.submit(world, job));
         }
     }
@@ -87,6 +92,28 @@ impl World {
         let ids: Vec<SnapshotId> = savepoints.map(|entry| entry.id.clone()).collect();
         let any = if ids.is_empty() { 0 } else { self.random.below(ids.len() as u64) };
         ids.into_iter().nth(any as usize)
+    }
+
+    /// A job like that of a savepoint goes on from it, beside that job or after it, perhaps at another parallelism.
+    fn restore_any(&mut self) {
+        let entry = self.any_savepoint().and_then(|id| self.leading_state()?.snapshots.get(&id).cloned());
+        let Some(entry) = entry.filter(|_| self.jobs.len() < JOBS_MAX) else { return };
+        let old = self.jobs[&entry.job].clone();
+        // Nothing keeps the beginning of a partition that it does not know.
+        let known = entry.sources.iter().map(|source| source.splits.len()).sum::<usize>();
+        if known < self.store.streams[&old.stream].len() {
+            return;
+        }
+        let id = JobId::new(format!("{:08}bbbb", 10 + self.jobs.len())).unwrap();
+        let restore = RestoreSpec {
+            savepoint: entry.id,
+            cut: entry.sources,
+            claim: self.random.pick(&[ClaimMode::NoClaim, ClaimMode::Claim]),
+            allow_duplicates: self.random.chance(700),
+        };
+        let parallelism = self.random.pick(&[1, 2]);
+        self.jobs.insert(id.clone(), JobSpec { id: id.clone(), parallelism, restore: Some(restore), ..old });
+        self.ask_leader(|leader, world| leader.restore(world, &id));
     }
 
     fn delete_any(&mut self, request: RequestId) {
@@ -243,9 +270,14 @@ impl World {
 
     /// Whether subtasks that run have taken everything; what they hold of it is for the judge to say.
     fn has_read_all(&self, job: &JobId) -> bool {
-        let written: BTreeSet<u64> = self.store.everything(job).into_iter().collect();
+        let written: BTreeSet<u64> = self.store.everything(job).into_iter().chain(self.inherited(job)).collect();
         let stream = &self.store.streams[&self.jobs[job].stream];
         stream.iter().flat_map(|partition| &partition.records).all(|record| written.contains(&record.value))
+    }
+
+    /// What the job that it was restored from had taken already.
+    fn inherited(&self, job: &JobId) -> BTreeSet<u64> {
+        self.jobs[job].restore.iter().flat_map(|restore| self.values_before(job, &restore.cut)).collect()
     }
 
     fn is_settled(&self) -> bool {
@@ -254,8 +286,9 @@ impl World {
             let running = self.places[&member].running.as_ref();
             running.and_then(|running| running.leader.as_ref()).is_some_and(|leader| leader.is_idle())
         });
-        let ended = |job: &JobId| state.jobs.get(job).is_some_and(|job| job.state.is_terminal());
-        idle && self.jobs.keys().all(ended) && self.live_attempts().is_empty() && self.is_clean(&state).is_ok()
+        let ended =
+            |spec: &JobSpec| state.jobs.get(&spec.id).map_or(spec.restore.is_some(), |job| job.state.is_terminal());
+        idle && self.jobs.values().all(ended) && self.live_attempts().is_empty() && self.is_clean(&state).is_ok()
     }
 
     /// What is left belongs to somebody; what is not, is named.
@@ -303,7 +336,8 @@ impl World {
     pub(super) fn judge_end(&mut self) {
         let state = self.leading_state().unwrap();
         for (id, spec) in self.jobs.clone() {
-            let record = &state.jobs[&id];
+            // Its restore was refused.
+            let Some(record) = state.jobs.get(&id) else { continue };
             let rightly = match record.state {
                 JobState::Stopped => record.stopped_by.is_some(),
                 JobState::Cancelled => self.cancelled.contains(&id),
@@ -312,7 +346,8 @@ impl World {
             assert!(rightly, "job {id} ended as {}: {:?}", record.state, record.failures.last());
             let last = self.history.lock().cuts.get(&id).map(|(_, sources)| sources.clone()).unwrap_or_default();
             let counts = counts(self.store.output(&id));
-            let input = self.values_before(&id, &last);
+            let (mut input, inherited) = (self.values_before(&id, &last), self.inherited(&id));
+            input.retain(|value| !inherited.contains(value));
             if spec.transactional {
                 let expected: BTreeMap<u64, u32> = input.into_iter().map(|value| (value, 1)).collect();
                 assert_eq!(counts, expected, "the committed output of {id} is not its input before {last:?}");

@@ -32,7 +32,7 @@ const TRACE_LINES: usize = 250;
 /// So many seeds, and more, meet everything that is to be tested.
 const SEEDS_FOR_ALL: usize = 500;
 /// Kinds of trouble, and points of the protocols at which a process was killed, that all seeds together must have met.
-const MET: [&str; 58] = [
+const MET: [&str; 61] = [
     "a JobManager crashes",
     "a JobManager's disk loses a sync",
     "a TaskManager comes back to its leader",
@@ -47,6 +47,7 @@ const MET: [&str; 58] = [
     "a leader is deposed",
     "a message is repeated",
     "a reservation is refused",
+    "a restore is refused",
     "a session breaks",
     "a session stalls",
     "a silent TaskManager is given up",
@@ -58,6 +59,7 @@ const MET: [&str; 58] = [
     "a user cancels a job",
     "a user cancels a snapshot",
     "a user rescales a job",
+    "a user restores a savepoint",
     "a user verifies a snapshot",
     "an attempt is adopted",
     "an attempt takes over subtasks",
@@ -82,6 +84,7 @@ const MET: [&str; 58] = [
     "notify aborted",
     "notify complete",
     "publish",
+    "read snapshot",
     "release groups",
     "rescale",
     "retain subtasks",

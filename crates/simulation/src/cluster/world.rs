@@ -148,7 +148,16 @@ impl World {
         let parallelism = if one_to_one { 2 } else { self.random.pick(&[1, 2]) };
         self.jobs.insert(
             id.clone(),
-            JobSpec { id, stream, parallelism, partitions: at_first, one_to_one, transactional, options },
+            JobSpec {
+                id,
+                stream,
+                parallelism,
+                partitions: at_first,
+                one_to_one,
+                transactional,
+                options,
+                restore: None,
+            },
         );
     }
 
@@ -272,12 +281,14 @@ impl World {
     }
 
     /// Tells a leader something, if it still leads.
-    pub(super) fn tell_leader(&mut self, leadership: Leadership, of_work: bool, event: Event) {
+    pub(super) fn tell_leader(&mut self, leadership: Leadership, event: Event) {
+        self.with_leadership(leadership, |leader, world| leader.tell(world, event));
+    }
+
+    /// Lets a leader do something, if it still leads.
+    pub(super) fn with_leadership(&mut self, leadership: Leadership, act: impl FnOnce(&mut Leader, &mut World)) {
         if self.leads(leadership) {
-            self.with_leader(leadership.member, |leader, world| {
-                leader.working -= usize::from(of_work);
-                leader.tell(world, event);
-            });
+            self.with_leader(leadership.member, act);
         }
     }
 
@@ -385,7 +396,8 @@ impl World {
     }
 
     fn append_input(&mut self) {
-        let streams: Vec<_> = self.jobs.values().map(|job| (job.stream.clone(), job.one_to_one)).collect();
+        let firsts = self.jobs.values().filter(|job| job.restore.is_none());
+        let streams: Vec<_> = firsts.map(|job| (job.stream.clone(), job.one_to_one)).collect();
         for (stream, one_to_one) in streams {
             if self.troubled && self.random.chance(400) {
                 let (value, key) = (self.next_number(), self.random.below(7) as u32);

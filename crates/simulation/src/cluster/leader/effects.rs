@@ -5,22 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use weir_coordination::checkpoint::{self, Contents, Marked, SubtaskKey};
-use weir_coordination::leader::{Draft, Effect, Event, Prepared, Unprepared, Verdict};
-use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, SnapshotEntry};
-use weir_coordination::scheduler::assign_splits;
+use weir_coordination::leader::{Draft, Effect, Event, Unprepared, Verdict};
+use weir_coordination::metadata::{Command, JobRecord, ReaderGroup, SnapshotEntry};
 use weir_state::manifest::{Manifest, encoded_bytes, publish_manifest, read_manifest};
 use weir_types::control::{SnapshotOutcome, ToTaskManager};
-use weir_types::deployment::{Restore, SplitAssignment};
+use weir_types::deployment::SplitAssignment;
 use weir_types::group::GroupActor;
 use weir_types::ids::{Attempt, ClusterId, JobId, PartitionId, PinHolder, ReaderId, SnapshotId};
-use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SourcePositions, SplitPosition};
+use weir_types::snapshot::{SnapshotKind, SourcePositions, SplitPosition};
 use weir_types::splits;
 use weir_types::stream::{Offset, StreamCut};
 use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
 use super::steps::{Step, call, call_found, mark, removal};
-use super::{Leader, Leadership, Then, planted};
+use super::{Leader, Then, planted};
 use crate::cluster::store::Call;
 use crate::cluster::world::{Planted, World};
 
@@ -53,7 +52,7 @@ impl Leader {
                 let (delay, leadership) = (world.work_delay(), self.leadership);
                 world.after(delay, move |world| {
                     if !world.managers.contains_key(&task_manager) {
-                        world.tell_leader(leadership, false, Event::Gone { task_manager, session });
+                        world.tell_leader(leadership, Event::Gone { task_manager, session });
                     }
                 });
             }
@@ -69,6 +68,10 @@ impl Leader {
                     world.seen("a user verifies a snapshot");
                 }
             }
+            Effect::RestoreRefused(_, error) => {
+                world.note(|| format!("a restore is refused: {error}"));
+                world.seen("a restore is refused");
+            }
             // Nobody watches or waits beside those who are answered, and no directories are written to.
             Effect::Reach(_)
             | Effect::JobChanged(_)
@@ -81,6 +84,7 @@ impl Leader {
             Effect::Draft(record, entry, contents) => self.draft(world, &record, &entry, *contents),
             Effect::Publish { job, snapshot, directory, .. } => self.publish(world, job, snapshot, directory),
             Effect::Settle(_)
+            | Effect::ReadSnapshot { .. }
             | Effect::MarkAborted(_)
             | Effect::Verify(_)
             | Effect::Remove(..)
@@ -100,6 +104,19 @@ impl Leader {
                 self.work(world, vec![step], move |marked| {
                     let found = marked.map(|()| found.borrow().clone().map(Box::new));
                     Event::Step(job, checkpoint::Event::Settled(snapshot, found))
+                });
+            }
+            Effect::ReadSnapshot { record, attempt, placements, point } => {
+                world.note(|| format!("{}#{attempt} starts from {}", record.id, point.name()));
+                let found = Rc::new(RefCell::new(Vec::new()));
+                let filled = found.clone();
+                let read: Step = Box::new(move |world: &mut World| {
+                    *filled.borrow_mut() = read_manifest(&world.storage.open(&point.directory))?.operators;
+                    Ok(())
+                });
+                self.work(world, vec![read], move |read| {
+                    let read = read.map(|()| found.take()).map_err(Unprepared::Failed);
+                    Event::SnapshotRead { job: record.id, attempt, placements, read }
                 });
             }
             Effect::Verify(entry) => {
@@ -151,18 +168,14 @@ impl Leader {
     fn work_in_store(&mut self, world: &mut World, effect: Effect) {
         let member = self.leadership.member;
         match effect {
-            Effect::Prepare { record, attempt, placements, point, retained } => {
+            Effect::Prepare { record, attempt, placements, prepared, pins_start, retained } => {
                 if !retained.is_empty() {
                     world.seen("an attempt takes over subtasks");
                 }
-                world.note(|| {
-                    format!("{}#{attempt} starts from {:?}", record.id, point.as_ref().map(|point| point.name()))
-                });
-                let (job, prepared) = (record.id.clone(), Rc::new(RefCell::new(Prepared::default())));
-                let steps = prepare(self.leadership, *record, attempt, point, retained, &prepared);
+                let steps = prepare(member, &record, attempt, &prepared.splits, pins_start, &retained);
                 self.work(world, steps, move |result| {
-                    let prepared = result.map(|()| prepared.borrow().clone()).map_err(Unprepared::Failed);
-                    Event::Prepared { job, attempt, placements, prepared }
+                    let prepared = result.map(|()| prepared).map_err(Unprepared::Failed);
+                    Event::Prepared { job: record.id, attempt, placements, prepared }
                 });
             }
             Effect::LookForSplits { record, sources } => {
@@ -279,67 +292,27 @@ impl Leader {
     }
 }
 
-/// The steps that make an attempt ready: its snapshot is read, what it begins at is pinned, its group is divided.
+/// The steps that make the sources of an attempt ready: what it begins at is pinned, its group is divided.
 fn prepare(
-    Leadership { member, .. }: Leadership,
-    record: JobRecord,
+    member: u64,
+    record: &JobRecord,
     attempt: Attempt,
-    point: Option<Box<RecoveryPoint>>,
-    retained: BTreeSet<SubtaskKey>,
-    prepared: &Rc<RefCell<Prepared>>,
+    splits: &[SplitAssignment],
+    pins_start: bool,
+    retained: &BTreeSet<SubtaskKey>,
 ) -> Vec<Step> {
-    let group = record.sources[0].group.clone().unwrap();
-    let own = point.as_ref().is_some_and(|point| point.own);
-    let directory = point.map(|point| point.directory);
-    let (filled, job) = (prepared.clone(), record.clone());
-    let read: Step = Box::new(move |world: &mut World| {
-        let operators = match &directory {
-            Some(directory) => read_manifest(&world.storage.open(directory))?.operators,
-            None => Vec::new(),
-        };
-        let splits = divide_splits(&job, &operators);
-        let restore = directory.map(|directory| Restore { directory, operators });
-        *filled.borrow_mut() = Prepared { splits, restore };
-        Ok(())
-    });
-    let (filled, job, stream) = (prepared.clone(), record.id.clone(), group.stream.clone());
-    let pin: Step = Box::new(move |world: &mut World| {
-        if own {
-            return Ok(());
-        }
-        let holder = PinHolder::new(job.as_str()).unwrap();
-        world.call_store(member, Call::Pin(stream, holder, start_cut(&filled.borrow().splits)))
-    });
-    let (filled, job, name) = (prepared.clone(), record.id.clone(), group.name.clone());
-    let create: Step = Box::new(move |world: &mut World| {
-        let positions = start_cut(&filled.borrow().splits);
-        world.call_store(member, Call::CreateGroup(name, group.stream, job, positions))
-    });
-    let filled = prepared.clone();
-    let assign: Step = Box::new(move |world: &mut World| {
-        let splits = filled.borrow().splits.clone();
-        let goes_back = |split: &&SplitAssignment| !retained.contains(&(record.sources[0].chain, split.index));
-        let rewinds = start_cut(splits.iter().filter(goes_back));
-        let mut owners: BTreeMap<ReaderId, Vec<PartitionId>> = BTreeMap::new();
-        for split in &splits {
-            let reader = ReaderId::new(format!("{}-{}", split.uid, split.index)).unwrap();
-            owners.entry(reader).or_default().push(splits::parse_partition(&split.position.split)?);
-        }
-        world.call_store(member, Call::Assign(group.name, record.id, attempt, owners, rewinds))
-    });
-    vec![read, pin, create, assign]
-}
-
-fn divide_splits(record: &JobRecord, operators: &[OperatorSnapshot]) -> Vec<SplitAssignment> {
-    let mut assignments = Vec::new();
-    for source in &record.sources {
-        let of_source = operators.iter().filter(|operator| operator.uid == source.uid);
-        let known: BTreeMap<&str, &SplitPosition> =
-            of_source.flat_map(|operator| &operator.splits).map(|split| (split.split.as_str(), split)).collect();
-        let splits = source.splits.iter().map(|split| (*known.get(split.split.as_str()).unwrap_or(&split)).clone());
-        assignments.extend(assign_splits(&source.uid, source.parallelism, splits));
+    let (source, job) = (&record.sources[0], &record.id);
+    let ReaderGroup { name, stream } = source.group.clone().unwrap();
+    let pin = Call::Pin(stream.clone(), PinHolder::new(job.as_str()).unwrap(), start_cut(splits));
+    let create = Call::CreateGroup(name.clone(), stream, job.clone(), start_cut(splits));
+    let rewinds = start_cut(splits.iter().filter(|split| !retained.contains(&(source.chain, split.index))));
+    let mut owners: BTreeMap<ReaderId, Vec<PartitionId>> = BTreeMap::new();
+    for split in splits {
+        let reader = ReaderId::new(format!("{}-{}", split.uid, split.index)).unwrap();
+        owners.entry(reader).or_default().push(splits::parse_partition(&split.position.split).unwrap());
     }
-    assignments
+    let assign = Call::Assign(name, job.clone(), attempt, owners, rewinds);
+    pins_start.then_some(pin).into_iter().chain([create, assign]).map(|step| call(member, step)).collect()
 }
 
 fn start_groups(
@@ -457,6 +430,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
             ToTaskManager::Registered(_) | ToTaskManager::Heartbeat(_) => return None,
         },
         Effect::Answer(..) => "answer",
+        Effect::ReadSnapshot { .. } => "read snapshot",
         Effect::Prepare { .. } => "prepare attempt",
         Effect::RollBack { .. } => "roll back",
         Effect::SettleOutput(..) => "settle output",

@@ -7,6 +7,7 @@
 
 mod collect;
 mod effects;
+mod restores;
 mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -89,7 +90,7 @@ pub(super) struct Leader {
     /// Whether it has taken over.
     pub(super) recovered: bool,
     /// Work under way.
-    pub(super) working: usize,
+    working: usize,
 }
 
 impl Leader {
@@ -275,7 +276,12 @@ impl Leader {
                 self.tell(world, Event::TakeOver);
                 self.recovered = true;
             }
-            (Then::Submitted(job), Ok(_)) => self.tell(world, Event::Submitted(job)),
+            (Then::Submitted(job), Ok(_)) => {
+                if world.jobs[&job].restore.is_some() {
+                    world.seen("a user restores a savepoint");
+                }
+                self.tell(world, Event::Submitted(job));
+            }
             (Then::Marked(snapshot), Ok(_)) => self.tell(world, Event::Marked(snapshot)),
             (Then::Submitted(_) | Then::Marked(_), Err(_)) => {}
         }
@@ -286,7 +292,7 @@ impl Leader {
 
     /// A user submits a job; again, if it was not heard of.
     pub(super) fn submit(&mut self, world: &World, job: &JobId) {
-        let new = world.jobs[job].new_job(&world.store);
+        let new = world.jobs[job].new_job(&world.store, 0);
         self.commit(Command::CreateJob(Box::new(new)), Then::Submitted(job.clone()));
     }
 

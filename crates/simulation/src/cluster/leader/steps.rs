@@ -29,10 +29,25 @@ impl Leader {
         steps: Vec<Step>,
         end: impl FnOnce(Result<()>) -> Event + 'static,
     ) {
+        self.work_and(world, steps, move |leader, world, result| leader.tell(world, end(result)));
+    }
+
+    /// As [`Leader::work`], for work that the shell goes on with, if it still leads by then.
+    pub(super) fn work_and(
+        &mut self,
+        world: &mut World,
+        steps: Vec<Step>,
+        then: impl FnOnce(&mut Leader, &mut World, Result<()>) + 'static,
+    ) {
         self.working += 1;
         let leadership = self.leadership;
-        let tell = move |world: &mut World, result| world.tell_leader(leadership, true, end(result));
-        run(world, leadership, steps.into(), Box::new(tell));
+        let end = move |world: &mut World, result| {
+            world.with_leadership(leadership, |leader, world| {
+                leader.working -= 1;
+                then(leader, world, result);
+            });
+        };
+        run(world, leadership, steps.into(), Box::new(end));
     }
 
     /// As [`Leader::work`], for work nobody waits for.

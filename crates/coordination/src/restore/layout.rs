@@ -1,0 +1,55 @@
+//! What an attempt begins with, given the snapshot that it starts from: who reads which split from where, and whose state is taken in.
+//!
+//! Invariant: every split that the snapshot has a position in goes on from there, or the attempt does not begin.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use weir_types::deployment::{Restore, SplitAssignment};
+use weir_types::ids::OperatorUid;
+use weir_types::snapshot::SplitPosition;
+use weir_types::{Error, Result};
+
+use crate::metadata::JobRecord;
+use crate::scheduler::assign_splits;
+
+/// What an attempt starts with.
+#[derive(Clone, Debug, Default)]
+pub struct Prepared {
+    /// Who reads what, and from where.
+    pub splits: Vec<SplitAssignment>,
+    /// The state that it takes in.
+    pub restore: Option<Restore>,
+}
+
+/// Lays an attempt out over all that its snapshot holds, if it has one: splits of the snapshot go on where it left off, new ones
+/// from their beginnings.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the snapshot has a position in a split that the job does not have.
+pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>) -> Result<Prepared> {
+    let mut left_off: BTreeMap<&OperatorUid, BTreeMap<&str, &SplitPosition>> = BTreeMap::new();
+    for part in restore.iter().flat_map(|restore| &restore.operators) {
+        left_off.entry(&part.uid).or_default().extend(part.splits.iter().map(|at| (at.split.as_str(), at)));
+    }
+    let mut splits = Vec::new();
+    for source in &job.sources {
+        let mut positions = left_off.remove(&source.uid).unwrap_or_default();
+        let go_on = |split: &SplitPosition| match positions.remove(split.split.as_str()) {
+            Some(position) => position.clone().until(split.end),
+            None => split.clone(),
+        };
+        splits.extend(assign_splits(&source.uid, source.parallelism, source.splits.iter().map(go_on)));
+        if let Some((split, _)) = positions.pop_first() {
+            let table = &source.table;
+            return Err(Error::invalid(format!(
+                "table {table} has no split {split} any more, but the snapshot has a position in it"
+            )));
+        }
+    }
+    if let Some(restore) = &mut restore {
+        // Whoever restored the job has allowed the rest to be dropped.
+        let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
+        restore.operators.retain(|part| uids.contains(&part.uid));
+    }
+    Ok(Prepared { splits, restore })
+}

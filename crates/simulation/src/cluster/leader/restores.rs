@@ -1,0 +1,76 @@
+//! A user submits a job that goes on from a savepoint of another one: the savepoint is read, production code plans the restore, and
+//! the log has the last word.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use weir_coordination::leader::{Event, RestoreId};
+use weir_coordination::metadata::{Command, NewJob, Taken};
+use weir_coordination::restore::{Asked, Held, Into, Restoring, Wanted, plan};
+use weir_state::manifest::{Manifest, read_manifest};
+use weir_types::Result;
+use weir_types::ids::JobId;
+
+use super::steps::Step;
+use super::{Leader, Then};
+use crate::cluster::world::World;
+
+impl Leader {
+    /// A user wants a job that is to be restored.
+    pub(in crate::cluster) fn restore(&mut self, world: &mut World, job: &JobId) {
+        let from = world.jobs[job].restore.as_ref().unwrap().savepoint.to_string();
+        let asked = Asked { from: &from, namespace: None, allow_non_restored_state: false };
+        let Ok(restoring) = self.state(world, |state| self.core.restore(state, asked)) else {
+            return world.seen("a restore is refused");
+        };
+        let (found, directory) = (Rc::new(RefCell::new(None)), restoring.record.directory.clone());
+        let (filled, job) = (found.clone(), job.clone());
+        let read: Step = Box::new(move |world: &mut World| {
+            *filled.borrow_mut() = Some(read_manifest(&world.storage.open(&directory))?);
+            Ok(())
+        });
+        self.work_and(world, vec![read], move |leader, world, read| {
+            let snapshot = restoring.record.snapshot.clone();
+            match read.and_then(|()| leader.restored(world, &job, restoring, found.take().unwrap())) {
+                Ok(new) => leader.commit(Command::CreateJob(Box::new(new)), Then::Submitted(job)),
+                Err(error) => {
+                    let restore = RestoreId(world.next_number());
+                    leader.tell(world, Event::Unrestorable { restore, snapshot, why: error.into() });
+                }
+            }
+        });
+    }
+
+    /// The job as the plan of its restore lets it begin.
+    fn restored(&self, world: &World, job: &JobId, mut restoring: Restoring, manifest: Manifest) -> Result<NewJob> {
+        let spec = &world.jobs[job];
+        let (new, claim) = (spec.new_job(&world.store, world.now), spec.restore.as_ref().unwrap().claim);
+        let NewJob { graph, owner, namespace, allow_duplicates, .. } = &new;
+        let restoring = self.state(world, |state| {
+            restoring
+                .identify(state, Taken { job: manifest.job.clone(), barrier: manifest.barrier, nonce: manifest.nonce });
+            let into = Into { graph, owner, namespace, claim, allow_duplicates: *allow_duplicates };
+            restoring.judged(self.now(world), state, into)
+        });
+        let held = Held {
+            entry: restoring.record.snapshot.clone(),
+            directory: restoring.record.directory.clone(),
+            snapshot: manifest.snapshot,
+            kind: manifest.kind,
+            cluster: manifest.cluster,
+            job: manifest.job,
+            job_name: manifest.job_name,
+            taken_at: manifest.created_at,
+            parallelism: manifest.parallelism,
+            restored_from: restoring.restored_from,
+            operators: manifest.operators,
+            tables: BTreeMap::new(),
+            names: restoring.names,
+        };
+        let wanted = Wanted { graph, tables: BTreeMap::new(), sources: new.sources.clone(), extents: BTreeMap::new() };
+        let planned = plan(&held, wanted, restoring.terms);
+        planned.plan.check()?;
+        Ok(NewJob { sources: planned.sources, restore: Some(restoring.record), ..new })
+    }
+}
