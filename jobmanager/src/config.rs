@@ -156,11 +156,14 @@ pub struct SnapshotConfig {
     /// How long TaskManagers may take to let go of a snapshot that has failed, in milliseconds; then its files are removed
     /// whatever they say.
     pub writers_timeout_ms: u64,
+    /// A job to which nothing has happened for a minute, or for this long if that is less, takes its periodic checkpoints only so many
+    /// milliseconds apart; 0: at its own interval all the same.
+    pub idle_interval_ms: u64,
 }
 
 impl Default for SnapshotConfig {
     fn default() -> Self {
-        Self { checkpoint_dir: None, savepoint_dir: None, writers_timeout_ms: 10_000 }
+        Self { checkpoint_dir: None, savepoint_dir: None, writers_timeout_ms: 10_000, idle_interval_ms: 60_000 }
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use weir_coordination::leader::{Config as CoreConfig, Core, Event as Decide};
+use weir_coordination::leader::{Config as CoreConfig, Core, Event as Decide, Idleness};
 use weir_coordination::metadata::{Command, RULES};
 use weir_coordination::scheduler::Config as SchedulerConfig;
 use weir_replication::Node;
@@ -25,6 +25,9 @@ use crate::explain::Hosts;
 use crate::planning::Planner;
 use crate::schedule;
 use crate::snapshots::{moved, storage};
+
+/// A job is idle when nothing has happened to it for so long: a lull between two bursts of rows changes nothing.
+const IDLE_AFTER_MS: u64 = 60_000;
 
 impl Leader {
     /// Becomes the leader of `term`.
@@ -94,7 +97,7 @@ impl Leader {
 }
 
 fn core_config(config: &Config, checkpoint_root: String, savepoint_root: String) -> CoreConfig {
-    let heartbeat = config.heartbeat;
+    let (heartbeat, idle_interval_ms) = (config.heartbeat, config.snapshots.idle_interval_ms);
     CoreConfig {
         heartbeat_interval_ms: heartbeat.interval_ms,
         heartbeat_timeout_ms: heartbeat.timeout_ms,
@@ -106,6 +109,7 @@ fn core_config(config: &Config, checkpoint_root: String, savepoint_root: String)
             resource_stabilization_ms: config.scheduling.resource_stabilization_ms,
         },
         writers_timeout_ms: config.snapshots.writers_timeout_ms,
+        idleness: Idleness { after_ms: idle_interval_ms.min(IDLE_AFTER_MS), interval_ms: idle_interval_ms },
         checkpoint_root,
         savepoint_root,
         store_address: config.store_address.clone(),

@@ -43,7 +43,8 @@ impl Acks {
 
     /// Whether nobody's acknowledgement is missing.
     pub(super) fn complete(&self, attempt: &RunningAttempt) -> bool {
-        attempt.subtasks.iter().all(|subtask| self.acks.contains_key(subtask))
+        // Counted first: this is asked after each one.
+        self.acks.len() >= attempt.subtasks.len() && self.missing(attempt).is_empty()
     }
 
     /// All of it together.

@@ -39,6 +39,8 @@ pub struct Coordinator {
     /// Snapshots that were given up while the reader groups were asked, and that these have not answered yet.
     asking: BTreeSet<SnapshotId>,
     periodic_at: Option<Millis>,
+    /// The interval while nothing happens to the attempt.
+    idle_interval_ms: Option<u64>,
     pause_until: Millis,
     failures_in_a_row: u32,
     stopped: bool,
@@ -59,6 +61,7 @@ impl Coordinator {
             in_flight: None,
             asking: BTreeSet::new(),
             periodic_at: None,
+            idle_interval_ms: None,
             pause_until: Millis(0),
             failures_in_a_row: 0,
             stopped: false,
@@ -90,6 +93,7 @@ impl Coordinator {
                 self.drained = true;
                 self.refuse(&drained(&self.job), &mut out, |_| true);
             }
+            Event::Idle(interval_ms) => self.idle_interval_ms = interval_ms,
             Event::Requested(request) => self.requested(now, request, &mut out),
             Event::Queued(snapshot) => self.queued(&snapshot, &mut out),
             Event::Reserved(snapshot, result) => self.reserved(now, &snapshot, result, &mut out),
@@ -159,6 +163,16 @@ impl Coordinator {
         self.running.is_some()
     }
 
+    /// Whether periodic checkpoints are taken less often, as nothing happens.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle_interval_ms.is_some()
+    }
+
+    /// The number of the next snapshot that begins.
+    pub(crate) fn next_barrier(&self) -> BarrierId {
+        self.next_barrier
+    }
+
     /// The snapshot in flight: its reservation, and how many subtasks have acknowledged.
     pub fn in_flight(&self) -> Option<(&Reservation, u32)> {
         self.in_flight.as_ref().map(|flight| (&flight.reservation, flight.acks.len()))
@@ -207,6 +221,7 @@ impl Coordinator {
         self.resuming = false;
         self.drained = false;
         self.periodic_at = None;
+        self.idle_interval_ms = None;
         // Another attempt may follow, and what a user asked for is taken of that; but the job was stopping already if it ran.
         let stays = |trigger: Trigger| trigger == Trigger::User || (!ran && trigger.waits_to_run());
         self.refuse(&not_running(&self.job, Some(&error)), out, |waiting| !stays(waiting.request.trigger));
@@ -513,7 +528,8 @@ impl Coordinator {
 
     fn periodic_due(&self) -> Option<Millis> {
         let due = self.running.is_some() && !self.stopped && !self.drained;
-        self.periodic_at.filter(|_| due).map(|at| at.max(self.pause_until))
+        let later_ms = self.idle_interval_ms.unwrap_or(0).saturating_sub(self.config.interval_ms?);
+        self.periodic_at.filter(|_| due).map(|at| at.plus(later_ms).max(self.pause_until))
     }
 
     fn start_next(&mut self, now: Millis, out: &mut Vec<Action>) {

@@ -287,6 +287,8 @@ pub enum Event {
     Over,
     /// All sources of the attempt have read all of their splits: it ends as soon as no snapshot is in flight.
     Drained,
+    /// Nothing happens to the attempt: periodic checkpoints are so many milliseconds apart at least; none: something does again.
+    Idle(Option<u64>),
     /// Somebody wants a snapshot.
     Requested(Request),
     /// The reservation waits for its turn; what comes of it is reported as [`Event::Reserved`].

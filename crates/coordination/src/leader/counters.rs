@@ -1,9 +1,10 @@
-//! What subtasks say of their progress: kept for people, also for a while after a job has ended. Nothing is decided by it.
+//! What subtasks say of their progress: kept for people, also for a while after a job has ended. Nothing is decided by it but
+//! whether a job is idle.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use weir_types::control::SubtaskProgress;
-use weir_types::ids::{Attempt, JobId};
+use weir_types::ids::{Attempt, JobId, SubtaskId};
 
 use crate::checkpoint::SubtaskKey;
 
@@ -22,22 +23,24 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// Takes what counts: what is said by subtasks of the newest attempt of a job that goes on. The jobs come back.
+    /// Takes what counts: what is said by subtasks of the newest attempt of a job that goes on. The jobs come back, each with
+    /// whether rows or event time have moved in it.
     pub(super) fn take(
         &mut self,
         progress: Vec<SubtaskProgress>,
         newest: impl Fn(&JobId) -> Option<Attempt>,
-    ) -> BTreeSet<JobId> {
-        let mut changed = BTreeSet::new();
+    ) -> BTreeMap<JobId, bool> {
+        let reached = |of: &SubtaskProgress| (of.subtask.attempt, of.rows_in, of.rows_out, of.watermark_ms, of.lag);
+        let mut heard = BTreeMap::new();
         for progress in progress {
-            let subtask = &progress.subtask;
-            if newest(&subtask.job) == Some(subtask.attempt) {
-                changed.insert(subtask.job.clone());
-                let counters = self.live.entry(subtask.job.clone()).or_default();
-                counters.insert((subtask.chain, subtask.index), progress);
+            let SubtaskId { job, chain, index, attempt } = progress.subtask.clone();
+            if newest(&job) == Some(attempt) {
+                let now = reached(&progress);
+                let before = self.live.entry(job.clone()).or_default().insert((chain, index), progress);
+                *heard.entry(job).or_default() |= before.as_ref().map(reached) != Some(now);
             }
         }
-        changed
+        heard
     }
 
     /// A job goes on no more.

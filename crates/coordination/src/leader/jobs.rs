@@ -12,6 +12,7 @@ use weir_types::{Error, Result};
 use super::discovery::Discovery;
 use super::event::Effect;
 use super::fallback::Start;
+use super::idleness::Activity;
 use super::turn::Turn;
 use super::{Awaited, Core};
 use crate::checkpoint::{self, Config, Coordinator, Trigger};
@@ -30,6 +31,8 @@ pub(super) struct LiveJob {
     pub(super) start: Start,
     /// New splits of the tables that it reads.
     pub(super) discovery: Discovery,
+    /// When something last happened to it.
+    pub(super) activity: Activity,
     /// It does not run, here or any more: there is only a snapshot of it.
     pub(super) is_alone: bool,
 }
@@ -42,6 +45,7 @@ impl LiveJob {
             pending_finish: None,
             start: Start::default(),
             discovery: Discovery::default(),
+            activity: Activity::default(),
             is_alone: false,
         }
     }

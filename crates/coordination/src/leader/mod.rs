@@ -1,14 +1,14 @@
 //! Everything that a leading JobManager decides, as one state machine: [`Core::on`] takes an event and says what is to be done.
 //!
 //! The JobManager's shell carries that out on the log, the store, storage and TaskManagers; the simulation of whole clusters does
-//! the same on fakes. Each part owns what it knows: [`sessions`] who is there, [`jobs`] and [`attempts`] what goes on,
-//! [`restores`] and [`fallback`] what it goes on from, [`snapshots`] the steps of each one, [`grants`] what it may write, [`sweeps`] and [`removals`] what goes, [`output`] what is
-//! committed of sinks, [`discovery`] which new splits are read, [`policies`] what is due, [`rescales`]
-//! and [`verifications`] what users ask for, [`chores`] what is tried until it succeeds.
+//! the same on fakes. Each part owns what it knows: [`sessions`] who is there, [`jobs`] and [`attempts`] what goes on, [`restores`]
+//! and [`fallback`] what it goes on from, [`snapshots`] the steps of each one, [`grants`] what it may write, [`sweeps`] and
+//! [`removals`] what goes, [`output`] what is committed of sinks, [`discovery`] which new splits are read, [`policies`] and
+//! [`idleness`] what is due, [`rescales`] and [`verifications`] what users ask for, [`chores`] what is tried until it succeeds.
 //!
 //! Invariants: nothing that must survive is shown or acted on before its commit. What follows from a command goes by its reply: the
 //! replicated state may be ahead of what this leader has been told. A snapshot that is under way belongs to one coordinator, whoever
-//! has begun it, and that alone ends it. What is logged or counted decides nothing.
+//! has begun it, and that alone ends it. What is logged or goes into metrics decides nothing.
 
 mod attempts;
 mod chores;
@@ -17,6 +17,7 @@ mod discovery;
 mod event;
 mod fallback;
 mod grants;
+mod idleness;
 mod imports;
 mod jobs;
 mod log;
@@ -56,6 +57,7 @@ use counters::Counters;
 pub use counters::JobCounters;
 pub use event::{Amount, Draft, Effect, Event, RestoreId, SessionId, Then, Unprepared};
 use grants::Grants;
+pub use idleness::Idleness;
 use jobs::LiveJob;
 use policies::Policies;
 use removals::Evictions;
@@ -78,6 +80,8 @@ pub struct Config {
     pub scheduler: scheduler::Config,
     /// How long those who write a failed snapshot may take to confirm that they have stopped.
     pub writers_timeout_ms: u64,
+    /// How jobs are treated to which nothing happens.
+    pub idleness: Idleness,
     /// Checkpoints go below this directory.
     pub checkpoint_root: String,
     /// Savepoints go below this one, unless their users name another.
@@ -278,6 +282,8 @@ impl Core {
             metrics::gauge!("weir_task_managers").set(self.sessions.len() as f64);
             let live = self.jobs.values().filter(|job| !job.is_alone).count();
             metrics::gauge!("weir_jobs_live").set(live as f64);
+            let idle = self.jobs.values().filter(|job| job.coordinator.is_idle()).count();
+            metrics::gauge!("weir_jobs_idle").set(idle as f64);
         }
         for lost in self.sessions.expire(now) {
             let timeout_ms = self.config.heartbeat_timeout_ms;

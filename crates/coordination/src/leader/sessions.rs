@@ -171,8 +171,10 @@ impl Core {
             FromTaskManager::Heartbeat(progress) => {
                 // Some subtasks of a job that has failed have yet to end: its counters are what they were then.
                 let newest = |job: &JobId| self.scheduler.attempt(job).filter(|_| self.jobs.contains_key(job));
-                let changed = self.counters.take(progress, newest);
-                changed.iter().for_each(|job| turn.touch(job));
+                for (job, has_moved) in self.counters.take(progress, newest) {
+                    turn.touch(&job);
+                    self.on_progress(turn, &job, has_moved);
+                }
             }
             FromTaskManager::Status(mut status) => {
                 self.suspect(turn, &mut status);

@@ -1,5 +1,8 @@
 //! The leader without processes: a log that takes every command at once, and everybody else played by the test.
 
+mod idleness;
+mod restores;
+
 use std::collections::VecDeque;
 
 use weir_types::control::{AddSplits, Registration, SubtaskStatus, ToTaskManager};
@@ -10,7 +13,7 @@ use weir_types::snapshot::{Annotations, SnapshotState, SplitPosition};
 
 use super::*;
 use crate::checkpoint::{Contents, Trigger};
-use crate::metadata::fixture::{delete, job, reserve, run, take};
+use crate::metadata::fixture::{delete, job, reserve, run, savepoint, take};
 use crate::metadata::{Command, Import, NewJob, Origin, SnapshotEntry, SourceRecord, StartAttempt};
 
 struct Cluster {
@@ -32,6 +35,7 @@ impl Cluster {
                 resource_stabilization_ms: 1_000,
             },
             writers_timeout_ms: 10_000,
+            idleness: Idleness { after_ms: 60_000, interval_ms: 600_000 },
             checkpoint_root: "/checkpoints".to_owned(),
             savepoint_root: "/savepoints".to_owned(),
             store_address: String::new(),

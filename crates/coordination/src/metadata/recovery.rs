@@ -2,8 +2,8 @@
 //!
 //! Invariants: what is damaged or cut off is never restored; a job that has completed a snapshot never begins from nothing.
 
-use weir_types::ids::{Attempt, JobId, SnapshotId};
-use weir_types::snapshot::{SnapshotState, Verification, Verifier};
+use weir_types::ids::{Attempt, BarrierId, JobId, SnapshotId};
+use weir_types::snapshot::{SnapshotKind, SnapshotState, Verification, Verifier};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
@@ -123,6 +123,16 @@ impl State {
             return Recovery::Nothing;
         }
         Recovery::Lost(lost(&job.id, &passed_over))
+    }
+
+    /// Whether the newest snapshots of a job, as many as it retains checkpoints, are all whole checkpoints from a barrier on.
+    pub(crate) fn keeps_only_checkpoints_from(&self, job: &JobRecord, first: BarrierId) -> bool {
+        let completed = self.snapshots.of_job(&job.id).into_iter().flat_map(|sums| sums.completed.iter().rev());
+        let newest = completed.filter_map(|(_, id)| self.snapshots.get(id)).take(job.checkpoints_retained());
+        let counts = |entry: &&SnapshotEntry| {
+            entry.kind == SnapshotKind::Checkpoint && entry.barrier >= first && entry.is_complete_and_whole()
+        };
+        newest.filter(counts).count() == job.checkpoints_retained()
     }
 
     /// Enters what a verification has found.

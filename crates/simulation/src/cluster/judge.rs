@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_coordination::checkpoint::Trigger;
-use weir_coordination::metadata::{SnapshotEntry, State};
+use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_state::manifest::{Manifest, read_manifest};
 use weir_types::Result;
 use weir_types::ids::{JobId, Parallelism, RequestId, SnapshotId};
@@ -14,12 +14,16 @@ use weir_types::snapshot::{SnapshotKind, SnapshotState, SourcePositions, StopMod
 use weir_types::splits;
 
 use super::jobs::{JobSpec, RestoreSpec};
+use super::store::Record;
 use super::subtask::Sums;
 use super::world::World;
 
 /// How long the disk stays full when all else is well, and within which time whoever wants a snapshot then is answered.
 const FULL_MS: u64 = 8_000;
 const ANSWER_MS: u64 = 4_000;
+/// How long no record comes in a lull, and within which time those that end it are part of a checkpoint.
+const LULL_MS: u64 = 2_500;
+const CHECKPOINT_MS: u64 = 2_500;
 /// Jobs of one seed, with those that are restored.
 const JOBS_MAX: usize = 4;
 /// How long everything may take to be whole again, and to end.
@@ -227,6 +231,39 @@ impl World {
             self.seen("somebody wants a snapshot on a full disk");
             self.unanswered.insert(request.clone(), (job.clone(), leadership));
             self.want(job, request, SnapshotKind::Savepoint, Trigger::User);
+        }
+    }
+
+    /// All is well and no record comes, so that jobs are idle; the records that come then are in a checkpoint soon, unasked.
+    pub(super) fn append_after_a_lull(&mut self) {
+        self.pass(LULL_MS);
+        let Some(state) = self.leading_state() else { return };
+        let is_checkpointed =
+            |job: &&JobRecord| job.state == JobState::Running && job.graph.options.checkpoint_interval_ms.is_some();
+        let jobs: Vec<&JobRecord> = state.jobs.values().filter(is_checkpointed).collect();
+        let value = self.next_number();
+        self.store.streams.values_mut().for_each(|partitions| partitions[0].records.push(Record { key: 0, value }));
+        self.pass(CHECKPOINT_MS);
+        let Some(later) = self.leading_state() else { return };
+        let has_run_on =
+            |job: &&JobRecord| is_checkpointed(&&later.jobs[&job.id]) && later.jobs[&job.id].attempt == job.attempt;
+        for job in jobs.into_iter().filter(has_run_on) {
+            self.seen("a record comes after a lull");
+            let cut = later.recovery_point(&job.id).map(|entry| entry.sources.clone()).unwrap_or_default();
+            let is_held = self.values_before(&job.id, &cut).contains(&value);
+            assert!(is_held, "no checkpoint of {} holds what has come after a lull: {}", job.id, self.describe());
+        }
+    }
+
+    /// Lets time pass in which all is well, and no quota is in the way.
+    fn pass(&mut self, ms: u64) {
+        let until = self.now + ms;
+        while self.now < until {
+            self.start_members();
+            if self.now.is_multiple_of(500) {
+                self.ask_leader(|leader, _| leader.set_quota(None));
+            }
+            self.step();
         }
     }
 

@@ -32,7 +32,7 @@ const TRACE_LINES: usize = 250;
 /// So many seeds, and more, meet everything that is to be tested.
 const SEEDS_FOR_ALL: usize = 500;
 /// Kinds of trouble, and points of the protocols at which a process was killed, that all seeds together must have met.
-const MET: [&str; 61] = [
+const MET: [&str; 62] = [
     "a JobManager crashes",
     "a JobManager's disk loses a sync",
     "a TaskManager comes back to its leader",
@@ -46,6 +46,7 @@ const MET: [&str; 61] = [
     "a leader finds a snapshot in flight",
     "a leader is deposed",
     "a message is repeated",
+    "a record comes after a lull",
     "a reservation is refused",
     "a restore is refused",
     "a session breaks",
@@ -209,4 +210,10 @@ fn a_fence_for_sinks_that_run_on_is_caught() {
 #[test]
 fn a_snapshot_that_pins_nothing_is_caught() {
     caught(Planted::SkippedPin, 200);
+}
+
+#[test]
+fn a_job_that_is_wrongly_taken_for_idle_is_caught() {
+    let error = caught(Planted::UncountedRows, 200);
+    assert!(error.contains("after a lull"), "{error}");
 }

@@ -111,6 +111,14 @@ impl Subtask {
         Self { id, state: SubtaskState::Starting, cancelled: false, parallelism, peers, role }
     }
 
+    /// A number that grows with every record that it takes.
+    pub(super) fn rows(&self) -> u64 {
+        match &self.role {
+            Role::Source(source) => source.splits.iter().map(|split| split.offset).sum(),
+            Role::Sink(sink) => sink.sums.values().map(|(count, _)| count).sum(),
+        }
+    }
+
     /// One step.
     pub(super) fn step(&mut self, world: &mut World) -> Outcome {
         match &mut self.role {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use weir_types::control::{
     AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Grant, Registration, RetainSubtasks, SnapshotDeclined,
-    SnapshotOutcome, SubtaskStatus, ToTaskManager, TriggerBarrier, WritersStopped,
+    SnapshotOutcome, SubtaskProgress, SubtaskStatus, ToTaskManager, TriggerBarrier, WritersStopped,
 };
 use weir_types::deployment::{Deployment, SubtaskState};
 use weir_types::ids::{Attempt, ChainId, JobId, SnapshotId, SubtaskId, SubtaskIndex, TaskManagerId, Term};
@@ -17,7 +17,7 @@ use weir_types::{Code, Error};
 
 use super::leader::{HEARTBEAT_MS, SILENCE_MS};
 use super::subtask::{Outcome, Role, Subtask, Sums};
-use super::world::World;
+use super::world::{Planted, World};
 use weir_coordination::checkpoint::SubtaskKey;
 use writes::Write;
 
@@ -94,6 +94,19 @@ impl TaskManager {
             running: here.chain(waiting).chain(over).collect(),
             release: RELEASE.to_owned(),
         }
+    }
+
+    fn progress(&self, world: &World) -> Vec<SubtaskProgress> {
+        let progress = |(id, task): (&SubtaskId, &Subtask)| SubtaskProgress {
+            subtask: id.clone(),
+            rows_in: if world.planted == Planted::UncountedRows { 0 } else { task.rows() },
+            rows_out: 0,
+            late_rows: 0,
+            watermark_ms: i64::MIN,
+            state_bytes: 0,
+            lag: None,
+        };
+        self.attempts.values().flat_map(|running| &running.subtasks).map(progress).collect()
     }
 
     fn placed_here(&self, deployment: &Deployment) -> Vec<SubtaskId> {
@@ -408,7 +421,7 @@ impl TaskManager {
         if self.session.is_some() {
             if self.heartbeat_at <= world.now {
                 self.heartbeat_at = world.now + HEARTBEAT_MS;
-                self.say(FromTaskManager::Heartbeat(Vec::new()));
+                self.say(FromTaskManager::Heartbeat(self.progress(world)));
             }
             if world.now > self.heard_at + SILENCE_MS {
                 world.seen("a TaskManager gives up a silent leader");

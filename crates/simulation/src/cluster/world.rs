@@ -31,6 +31,8 @@ use crate::random::Random;
 pub(super) const TICK_MS: u64 = 20;
 /// Of a thousand seeds, so many go on with a full disk when all else is well again.
 const WITHOUT_ROOM: u64 = 250;
+/// Of a thousand seeds, so many go on with a lull and some more records.
+const WITH_LULL: u64 = 150;
 /// How long things go wrong.
 const TROUBLED_MS: u64 = 4_000;
 /// When virtual time begins.
@@ -57,6 +59,8 @@ pub(super) enum Planted {
     SkippedPin,
     /// Sinks that an attempt has taken over are shut out like those that it has replaced.
     WholeFence,
+    /// Heartbeats do not show that records have come.
+    UncountedRows,
 }
 
 type Deed = Box<dyn FnOnce(&mut World)>;
@@ -225,6 +229,9 @@ impl World {
         self.heal();
         if self.random.chance(WITHOUT_ROOM) {
             self.ask_without_room();
+        }
+        if self.random.chance(WITH_LULL) {
+            self.append_after_a_lull();
         }
         self.end_jobs();
         self.judge_end();

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use weir_coordination::checkpoint::{self, Trigger};
-use weir_coordination::leader::{Config, Core, Event, Now, Rescale, SessionId, Then as Decided};
+use weir_coordination::leader::{Config, Core, Event, Idleness, Now, Rescale, SessionId, Then as Decided};
 use weir_coordination::metadata::{Command, Deleter, RULES, Reply, State};
 use weir_coordination::scheduler;
 use weir_proto::convert::metadata::{decode_reply, encode_command};
@@ -106,6 +106,8 @@ impl Leader {
                 resource_stabilization_ms: 200,
             },
             writers_timeout_ms: WRITERS_TIMEOUT_MS,
+            // No checkpoint that comes anyway hides one that is missing.
+            idleness: Idleness { after_ms: 2 * HEARTBEAT_MS, interval_ms: 3_600_000 },
             checkpoint_root: CHECKPOINTS.to_owned(),
             savepoint_root: SAVEPOINTS.to_owned(),
             store_address: String::new(),

@@ -1,0 +1,54 @@
+//! Jobs to which nothing happens: another checkpoint would hold what the last one holds, so periodic ones are taken less often.
+//!
+//! Invariants: a job is idle only while all checkpoints that it keeps are whole, were triggered after its subtasks' counters were last
+//! seen to move, and are newer than its savepoints: no output waits to be committed, and no pin or savepoint to be let go. The first
+//! heartbeat that shows otherwise ends it, and the checkpoint that is overdue begins. What no counter shows, such as a file that is to be
+//! written after a delay, is left to the checkpoints that an idle job still takes.
+
+use weir_types::ids::{BarrierId, JobId};
+use weir_types::time::Millis;
+
+use super::Core;
+use super::turn::Turn;
+use crate::checkpoint;
+
+/// When a job counts as idle, and what follows from that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Idleness {
+    /// For how long nothing must have happened to it.
+    pub after_ms: u64,
+    /// Time from one of its periodic checkpoints to the next, unless its own interval is longer.
+    pub interval_ms: u64,
+}
+
+/// When something last happened to a job, as far as the leader has heard.
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    heard_at: Millis,
+    /// The first snapshot that is sure to hold it.
+    held_from: BarrierId,
+}
+
+impl Core {
+    /// Subtasks of a job have said how far they are: further than before, or not.
+    pub(super) fn on_progress(&mut self, turn: &mut Turn<'_>, job: &JobId, has_moved: bool) {
+        let Idleness { after_ms, interval_ms } = self.config.idleness;
+        let (Some(live), Some(record)) = (self.jobs.get_mut(job), turn.job(job)) else { return };
+        if has_moved {
+            live.activity = Activity { heard_at: turn.now.clock, held_from: live.coordinator.next_barrier() };
+        }
+        let is_idle = live.coordinator.runs()
+            && record.graph.options.checkpoint_interval_ms.is_some_and(|own_ms| own_ms < interval_ms)
+            && live.activity.heard_at.plus(after_ms) <= turn.now.clock
+            && turn.state.keeps_only_checkpoints_from(record, live.activity.held_from);
+        if is_idle == live.coordinator.is_idle() {
+            return;
+        }
+        if is_idle {
+            tracing::info!(%job, interval_ms, "nothing happens to the job: its checkpoints are taken less often");
+        } else {
+            tracing::info!(%job, "the job's checkpoints are taken at its own interval again");
+        }
+        self.coordinate(turn, job, checkpoint::Event::Idle(is_idle.then_some(interval_ms)));
+    }
+}
