@@ -1,16 +1,19 @@
 //! What the stream store costs on this machine: building and walking blocks in memory; appending to an embedded store,
-//! fsynced; reading back. `stream-store/examples/throughput.rs` puts the same beside the disk's own rate, over gRPC too.
+//! fsynced; reading back; a producer with ever more partitions; a checkpoint beside ever more savepoints.
+//! `stream-store/examples/throughput.rs` puts the same beside the disk's own rate, over gRPC too.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 
 use std::hint::black_box;
 
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use weir_stream_store::{RecordBlock, RecordBlockBuilder, Store, StoreConfig};
-use weir_types::ids::PartitionId;
+use weir_store_client::{Producer, ProducerOptions, StoreClient};
+use weir_stream_store::{RecordBlock, RecordBlockBuilder, Store, StoreConfig, server};
+use weir_types::ids::{PartitionId, PinHolder};
 use weir_types::store::{Isolation, StreamOptions};
-use weir_types::stream::{Offset, StreamName};
+use weir_types::stream::{Offset, StreamCut, StreamName};
 
 const RECORDS: usize = 4096;
 const VALUE: [u8; 200] = [b'v'; 200];
@@ -91,5 +94,65 @@ fn log(c: &mut Criterion) {
     runtime.block_on(store.close()).unwrap();
 }
 
-criterion_group!(benches, blocks, log);
+/// A producer spreads records over all partitions, over gRPC.
+fn partitions(c: &mut Criterion) {
+    const SPREAD: u32 = 200_000;
+    let runtime = Runtime::new().unwrap();
+    let dir = tempfile::tempdir_in(".").unwrap();
+    let client = runtime.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = StoreClient::connect(&listener.local_addr().unwrap().to_string()).unwrap();
+        let store = Store::open(StoreConfig::at(dir.path())).unwrap();
+        tokio::spawn(server::serve(listener, store, std::future::pending()));
+        client
+    });
+    let mut group = c.benchmark_group("store/append_into_partitions");
+    group.sample_size(10);
+    group.throughput(Throughput::Elements(u64::from(SPREAD)));
+    for partitions in [10, 100, 1_000] {
+        let name: StreamName = format!("bench/of-{partitions}").parse().unwrap();
+        runtime.block_on(client.create_stream(&name, &StreamOptions::new(partitions), false)).unwrap();
+        let append = async || {
+            let mut producer = Producer::open(&client, &name, ProducerOptions::default()).await.unwrap();
+            for key in 0..SPREAD {
+                producer.send(Some(&key.to_le_bytes()), &VALUE[..50], None).await.unwrap();
+            }
+            producer.flush().await.unwrap()
+        };
+        group.bench_function(BenchmarkId::from_parameter(partitions), |b| b.iter(|| runtime.block_on(append())));
+    }
+}
+
+/// What a checkpoint does to the pins of a stream: it makes one, raises it, and drops that of the checkpoint before.
+fn pins(c: &mut Criterion) {
+    let runtime = Runtime::new().unwrap();
+    let name: StreamName = "bench/pinned".parse().unwrap();
+    let holder = |kind: &str, number: u64| PinHolder::new(format!("{kind}-00000001-{number}")).unwrap();
+    let at = |offset| StreamCut([(PartitionId(0), Offset(offset))].into());
+    let mut group = c.benchmark_group("store/checkpoint_beside_savepoints");
+    group.sample_size(10);
+    for savepoints in [30, 300, 3_000] {
+        let dir = tempfile::tempdir_in(".").unwrap();
+        let store = runtime.block_on(async {
+            let store = Store::open(StoreConfig::at(dir.path())).unwrap();
+            store.create_stream(&name, StreamOptions::new(1), false).await.unwrap();
+            store.append(&name, PartitionId(0), block(), None).await.unwrap();
+            for number in 0..savepoints {
+                store.pin(&name, holder("sp", number), at(0)).await.unwrap();
+            }
+            store
+        });
+        let mut number = 0;
+        let mut checkpoint = async || {
+            number += 1;
+            store.pin(&name, holder("chk", number), at(1)).await.unwrap();
+            store.pin(&name, holder("chk", number), at(2)).await.unwrap();
+            store.unpin(&name, holder("chk", number - 1)).await.unwrap();
+        };
+        group.bench_function(BenchmarkId::from_parameter(savepoints), |b| b.iter(|| runtime.block_on(checkpoint())));
+        runtime.block_on(store.close()).unwrap();
+    }
+}
+
+criterion_group!(benches, blocks, log, partitions, pins);
 criterion_main!(benches);

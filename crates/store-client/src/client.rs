@@ -17,6 +17,7 @@ use weir_proto::list::List;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::streams_client::StreamsClient;
 use weir_proto::{from_status, pb::common::v1 as common};
+use weir_types::backoff::Backoff;
 use weir_types::ids::{ClusterId, Epoch, PartitionId, PinHolder, ProducerId, StoreId, Term};
 use weir_types::store::{
     Appended, Pin, PinHold, ProducerStamp, StoreAddress, StreamInfo, StreamOptions, TruncateReport,
@@ -139,10 +140,11 @@ impl StoreClient {
     /// `UNAVAILABLE` if it does not.
     pub async fn wait_ready(&self, patience: Duration) -> Result<()> {
         let deadline = tokio::time::Instant::now() + patience;
+        let mut backoff = Backoff::default();
         loop {
             match self.list_streams(Some(NO_SCOPE)).await {
                 Err(error) if error.code.is_retryable() && tokio::time::Instant::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                    tokio::time::sleep_until(deadline.min(tokio::time::Instant::now() + backoff.failed())).await;
                 }
                 answered => return answered.map(drop),
             }

@@ -14,4 +14,6 @@ mod kill;
 #[cfg(test)]
 mod lying;
 #[cfg(test)]
+mod pins;
+#[cfg(test)]
 mod retention;

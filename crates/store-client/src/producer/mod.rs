@@ -4,6 +4,8 @@
 //! again after a lost connection is recognised. Blocks of one partition are appended in the order of the calls. What is
 //! buffered or under way is bounded; then calls wait.
 
+mod lanes;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +23,13 @@ use weir_types::backoff::Backoff;
 use weir_types::ids::{Epoch, Parallelism, PartitionId, ProducerId, TransactionNumber};
 use weir_types::key_range::subtask_of;
 use weir_types::store::ProducerStamp;
-use weir_types::stream::{Offset, StreamCut, StreamName};
+use weir_types::stream::{StreamCut, StreamName};
 use weir_types::{Error, Result};
 
-use crate::block::{RecordBlock, RecordBlockBuilder};
+use crate::block::RecordBlock;
 use crate::client::{StoreClient, append_request, append_result};
 use crate::wire::REMEMBERED_BLOCKS;
+use lanes::{Lanes, Numbered};
 
 /// How a producer batches and who it is.
 #[derive(Clone, Debug)]
@@ -40,7 +43,8 @@ pub struct ProducerOptions {
     /// What to fence when the producer is opened, if its name is not new and its epoch not 0: lower epochs of this
     /// name and of all that begin with it and a dot, such as those of the producer's siblings. `None` is its own name.
     pub family: Option<ProducerId>,
-    /// A block that is not full is sent after this time.
+    /// A block that is not full is sent after this time, once the store has yet to answer for fewer than `max_in_flight` such blocks of
+    /// all partitions.
     pub linger: Duration,
     /// A block is sent when it has grown to so many bytes.
     pub block_bytes: usize,
@@ -99,66 +103,6 @@ struct Progress {
     failure: Option<Error>,
 }
 
-struct Lanes {
-    lanes: Vec<Lane>,
-    buffered_bytes: usize,
-    /// Blocks that have been finished, ever.
-    finished: u64,
-}
-
-/// A block with its number, on its way.
-struct Numbered {
-    sequence: u64,
-    transaction: Option<TransactionNumber>,
-    block: RecordBlock,
-}
-
-/// One partition's blocks.
-#[derive(Default)]
-struct Lane {
-    builder: RecordBlockBuilder,
-    /// When the builder got its first record.
-    since: Option<Instant>,
-    /// Finished, not sent.
-    ready: VecDeque<Numbered>,
-    in_flight: VecDeque<Numbered>,
-    next_sequence: u64,
-    /// What new blocks belong to.
-    transaction: Option<TransactionNumber>,
-    /// Behind the last block that was acknowledged since the transaction was set.
-    acknowledged: Option<Offset>,
-}
-
-impl Lane {
-    /// Moves the builder's records into a block of their own; false if there are none.
-    fn finish(&mut self) -> bool {
-        if self.builder.is_empty() {
-            return false;
-        }
-        self.since = None;
-        let block = self.builder.finish();
-        self.enqueue(block);
-        true
-    }
-
-    fn enqueue(&mut self, block: RecordBlock) {
-        self.ready.push_back(Numbered { sequence: self.next_sequence, transaction: self.transaction, block });
-        self.next_sequence += 1;
-    }
-}
-
-impl Lanes {
-    fn finish(&mut self, partition: PartitionId) {
-        let lane = &mut self.lanes[partition.0 as usize];
-        let before = lane.builder.encoded_len();
-        if lane.finish() {
-            let after = lane.ready.back().map_or(0, |ready| ready.block.payload().len());
-            self.buffered_bytes = self.buffered_bytes.saturating_sub(before) + after;
-            self.finished += 1;
-        }
-    }
-}
-
 impl Producer {
     /// A producer for `stream`, which must exist. Earlier incarnations are fenced off when this returns.
     ///
@@ -179,10 +123,9 @@ impl Producer {
             }
             None => ProducerId::new(format!("producer-{}", uuid::Uuid::new_v4().simple()))?,
         };
-        let lanes = (0..partitions.get()).map(|_| Lane::default()).collect();
         let shared = Arc::new(Shared {
+            lanes: Mutex::new(Lanes::new(partitions, &options)),
             options,
-            lanes: Mutex::new(Lanes { lanes, buffered_bytes: 0, finished: 0 }),
             wake: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
         });
@@ -213,7 +156,7 @@ impl Producer {
 
     /// Where a record without a key goes. Stays with a partition while its block grows, so that blocks are large.
     fn next_sticky(&mut self) -> PartitionId {
-        if self.sticky_begun && self.shared.lanes.lock().lanes[self.sticky as usize].builder.is_empty() {
+        if self.sticky_begun && !self.shared.lanes.lock().is_building(PartitionId(self.sticky)) {
             self.sticky = (self.sticky + 1) % self.partitions.get();
         }
         self.sticky_begun = true;
@@ -233,36 +176,12 @@ impl Producer {
     ) -> Result<()> {
         self.check(partition)?;
         self.wait_for_room().await?;
-        let mut lanes = self.shared.lanes.lock();
-        let lane = &mut lanes.lanes[partition.0 as usize];
-        let mut before = lane.builder.encoded_len();
-        let was_empty = lane.builder.is_empty();
-        if let Err(error) = lane.builder.push(key, value, event_time_ms) {
-            if was_empty {
-                return Err(error);
-            }
-            lanes.finish(partition);
-            let lane = &mut lanes.lanes[partition.0 as usize];
-            before = lane.builder.encoded_len();
-            lane.builder.push(key, value, event_time_ms)?;
+        let pushed = self.shared.lanes.lock().push(partition, key, value, event_time_ms, Instant::now);
+        // A record that is too large has finished the block before it.
+        if !matches!(pushed, Ok(false)) {
             self.shared.wake.notify_one();
         }
-        let lane = &mut lanes.lanes[partition.0 as usize];
-        let after = lane.builder.encoded_len();
-        let is_first = lane.builder.len() == 1;
-        if is_first {
-            lane.since = Some(Instant::now());
-        }
-        let full = after >= self.shared.options.block_bytes;
-        // An empty builder counts for nothing.
-        lanes.buffered_bytes += if is_first { after } else { after - before };
-        if full {
-            lanes.finish(partition);
-        }
-        if full || is_first {
-            self.shared.wake.notify_one();
-        }
-        Ok(())
+        pushed.map(drop)
     }
 
     /// Appends a block that the caller has built: the way for Arrow rows. Follows what was sent to the partition.
@@ -272,11 +191,7 @@ impl Producer {
     pub async fn send_block(&mut self, partition: PartitionId, block: RecordBlock) -> Result<()> {
         self.check(partition)?;
         self.wait_for_room().await?;
-        let mut lanes = self.shared.lanes.lock();
-        lanes.finish(partition);
-        lanes.buffered_bytes += block.payload().len();
-        lanes.finished += 1;
-        lanes.lanes[partition.0 as usize].enqueue(block);
+        self.shared.lanes.lock().push_block(partition, block);
         self.shared.wake.notify_one();
         Ok(())
     }
@@ -287,10 +202,7 @@ impl Producer {
     /// As [`Producer::flush`], which this does first.
     pub async fn enter_transaction(&mut self, transaction: Option<TransactionNumber>) -> Result<()> {
         self.flush().await?;
-        for lane in &mut self.shared.lanes.lock().lanes {
-            lane.transaction = transaction;
-            lane.acknowledged = None;
-        }
+        self.shared.lanes.lock().enter_transaction(transaction);
         Ok(())
     }
 
@@ -300,18 +212,10 @@ impl Producer {
     /// # Errors
     /// Why a block could not be appended; ends the producer.
     pub async fn flush(&mut self) -> Result<StreamCut> {
-        let target = {
-            let mut lanes = self.shared.lanes.lock();
-            for partition in 0..self.partitions.get() {
-                lanes.finish(PartitionId(partition));
-            }
-            lanes.finished
-        };
+        let target = self.shared.lanes.lock().finish_all();
         self.shared.wake.notify_one();
         self.wait_until(|progress, _| progress.acknowledged >= target).await?;
-        let lanes = self.shared.lanes.lock();
-        let cut = lanes.lanes.iter().enumerate();
-        Ok(StreamCut(cut.filter_map(|(index, lane)| Some((PartitionId(index as u32), lane.acknowledged?))).collect()))
+        Ok(self.shared.lanes.lock().acknowledged())
     }
 
     /// How the stream is partitioned.
@@ -328,21 +232,12 @@ impl Producer {
     }
 
     async fn wait_for_room(&self) -> Result<()> {
-        let limit = self.shared.options.buffer_bytes;
-        let is_full = |lanes: &Lanes| lanes.buffered_bytes >= limit;
-        if !is_full(&self.shared.lanes.lock()) {
+        if !self.shared.lanes.lock().is_full() {
             // The usual case: look at the failure only.
             return self.shared.progress.borrow().failure.clone().map_or(Ok(()), Err);
         }
-        {
-            // Unfinished blocks take room as well; if they took all of it, nothing would ever be sent.
-            let mut lanes = self.shared.lanes.lock();
-            for partition in 0..self.partitions.get() {
-                lanes.finish(PartitionId(partition));
-            }
-        }
         self.shared.wake.notify_one();
-        self.wait_until(|_, lanes| !is_full(&lanes.lock())).await
+        self.wait_until(|_, lanes| !lanes.lock().is_full()).await
     }
 
     async fn wait_until(&self, done: impl Fn(&Progress, &Mutex<Lanes>) -> bool) -> Result<()> {
@@ -403,23 +298,14 @@ impl Driver {
     /// Sends and listens on one connection until it fails.
     async fn talk(&mut self) -> Result<std::convert::Infallible> {
         self.sent.clear();
-        let room = {
-            let mut lanes = self.shared.lanes.lock();
-            // What was under way is sent again, first and in order.
-            for lane in &mut lanes.lanes {
-                while let Some(block) = lane.in_flight.pop_back() {
-                    lane.ready.push_front(block);
-                }
-            }
-            lanes.lanes.len() * self.shared.options.max_in_flight
-        };
+        self.shared.lanes.lock().take_back();
         // Without anything to send there is no need for a connection.
         let mut linger = self.stage();
-        while self.shared.lanes.lock().lanes.iter().all(|lane| lane.ready.is_empty()) {
+        while !self.shared.lanes.lock().has_ready() {
             self.wait(linger).await;
             linger = self.stage();
         }
-        let (requests, outgoing) = mpsc::channel(room);
+        let (requests, outgoing) = mpsc::channel(self.shared.lanes.lock().in_flight_max());
         self.send_ready(&requests)?;
         let response = self.client.streams().append(ReceiverStream::new(outgoing)).await;
         let mut replies: Streaming<pb::AppendReply> = response.map_err(|status| from_status(&status))?.into_inner();
@@ -445,42 +331,22 @@ impl Driver {
 
     /// Finishes blocks that have lingered long enough; returns when the next one will have.
     fn stage(&self) -> Option<Instant> {
-        let mut lanes = self.shared.lanes.lock();
-        let now = Instant::now();
-        let mut next: Option<Instant> = None;
-        for index in 0..lanes.lanes.len() {
-            if let Some(since) = lanes.lanes[index].since {
-                let due = since + self.shared.options.linger;
-                if due <= now {
-                    lanes.finish(PartitionId(index as u32));
-                } else {
-                    next = Some(next.map_or(due, |next| next.min(due)));
-                }
-            }
-        }
-        next
+        self.shared.lanes.lock().finish_lingering(Instant::now())
     }
 
     /// Sends what is ready, as far as the limit of blocks under way allows.
     fn send_ready(&mut self, requests: &mpsc::Sender<pb::AppendRequest>) -> Result<()> {
-        let mut lanes = self.shared.lanes.lock();
-        for (index, lane) in lanes.lanes.iter_mut().enumerate() {
-            let partition = PartitionId(index as u32);
-            while lane.in_flight.len() < self.shared.options.max_in_flight
-                && let Some(next) = lane.ready.pop_front()
-            {
-                let (producer, epoch) = (self.id.clone(), self.shared.options.epoch);
-                let Numbered { sequence, transaction, .. } = next;
-                let stamp = ProducerStamp { producer, epoch, sequence, transaction };
-                let request = append_request(self.number, &self.stream, partition, &next.block, Some(&stamp));
-                lane.in_flight.push_back(next);
-                self.sent.push_back((self.number, partition));
-                self.number += 1;
-                // The channel has room for all that may be under way; if it is closed, so is the connection.
-                requests.try_send(request).map_err(|_| Error::unavailable("the connection to the store was lost"))?;
-            }
-        }
-        Ok(())
+        let mut is_lost = false;
+        self.shared.lanes.lock().send_ready(|partition, &Numbered { sequence, transaction, ref block, .. }| {
+            let (producer, epoch) = (self.id.clone(), self.shared.options.epoch);
+            let stamp = ProducerStamp { producer, epoch, sequence, transaction };
+            let request = append_request(self.number, &self.stream, partition, block, Some(&stamp));
+            self.sent.push_back((self.number, partition));
+            self.number += 1;
+            // The channel has room for all that may be under way; if it is closed, so is the connection.
+            is_lost = is_lost || requests.try_send(request).is_err();
+        });
+        if is_lost { Err(Error::unavailable("the connection to the store was lost")) } else { Ok(()) }
     }
 
     fn accept(&mut self, reply: pb::AppendReply) -> Result<()> {
@@ -491,13 +357,7 @@ impl Driver {
             return Err(Error::internal("the store's answers are out of order"));
         }
         let appended = append_result(reply)?;
-        let mut lanes = self.shared.lanes.lock();
-        if let Some(Numbered { block, .. }) = lanes.lanes[partition.0 as usize].in_flight.pop_front() {
-            let end = appended.base_offset.plus(u64::from(block.record_count()));
-            lanes.lanes[partition.0 as usize].acknowledged = Some(end);
-            lanes.buffered_bytes = lanes.buffered_bytes.saturating_sub(block.payload().len());
-        }
-        drop(lanes);
+        self.shared.lanes.lock().acknowledge(partition, appended.base_offset);
         self.shared.progress.send_modify(|progress| progress.acknowledged += 1);
         Ok(())
     }
