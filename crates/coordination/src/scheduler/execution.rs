@@ -49,6 +49,8 @@ pub(super) struct Execution {
     adoption: Option<Adoption>,
     /// Where the attempt runs; empty when nothing runs.
     placements: Vec<Placement>,
+    /// The slots among these places: they are asked for whenever one of the subtasks changes.
+    slots: BTreeSet<(TaskManagerId, u32)>,
     /// Where its subtasks ran last, also when nothing runs.
     homes: Homes,
     subtasks: BTreeMap<SubtaskKey, Progress>,
@@ -83,6 +85,7 @@ impl Execution {
             not_before: Millis(0),
             adoption: None,
             placements: Vec::new(),
+            slots: BTreeSet::new(),
             homes: Homes::new(),
             subtasks: BTreeMap::new(),
             retained: BTreeSet::new(),
@@ -150,10 +153,17 @@ impl Execution {
     fn take_places(&mut self, placements: Vec<Placement>) {
         self.homes = placements.iter().map(|placement| (placement.index, placement.task_manager.clone())).collect();
         self.placements = placements;
+        self.keep_places(|_| true);
+    }
+
+    /// Gives up all places but these.
+    fn keep_places(&mut self, is_kept: impl Fn(&Placement) -> bool) {
+        self.placements.retain(is_kept);
+        self.slots = self.placements.iter().map(|placement| (placement.task_manager.clone(), placement.slot)).collect();
     }
 
     pub(super) fn task_managers(&self) -> BTreeSet<TaskManagerId> {
-        self.placements.iter().map(|placement| placement.task_manager.clone()).collect()
+        self.slots.iter().map(|(task_manager, _)| task_manager.clone()).collect()
     }
 
     pub(super) fn subtask_state(&self, subtask: &SubtaskId) -> Option<&'static str> {
@@ -173,7 +183,7 @@ impl Execution {
 
     /// Slots that it occupies.
     pub(super) fn slots(&self) -> impl Iterator<Item = (TaskManagerId, u32)> + '_ {
-        self.placements.iter().map(|placement| (placement.task_manager.clone(), placement.slot))
+        self.slots.iter().cloned()
     }
 
     /// Whether nothing is left to decide.
@@ -318,7 +328,7 @@ impl Execution {
             let change = if self.stopped { JobChange::EndStopped } else { JobChange::Finish };
             let error = Error::new(weir_types::Code::FailedPrecondition, format!("job {} has ended", self.plan.job));
             out.push(Action::AttemptEnded(self.id(), self.attempt, error));
-            self.placements.clear();
+            self.keep_places(|_| false);
             self.change(change, None, out);
         }
     }
@@ -392,7 +402,7 @@ impl Execution {
             self.scaling.has_no_room();
             return 0;
         }
-        let own = self.slots().collect::<BTreeSet<_>>().len();
+        let own = self.slots.len();
         if self.scaling.grows(now, own + free, config.resource_stabilization_ms) {
             out.push(Action::Grow(self.id(), self.attempt));
         }
@@ -444,8 +454,8 @@ impl Execution {
             return;
         }
         self.given_up_at = None;
-        let retained = &self.retained;
-        self.placements.retain(|placement| retained.contains(&(placement.chain, placement.index)));
+        let retained = self.retained();
+        self.keep_places(|placement| retained.contains(&key(placement)));
         match self.state {
             JobState::Cancelling => self.change(JobChange::EndCancelled, None, out),
             _ if self.stopped => self.change(JobChange::EndStopped, None, out),

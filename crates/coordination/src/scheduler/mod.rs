@@ -90,7 +90,7 @@ pub struct Recovered {
 impl JobPlan {
     /// The plan of a job graph, at a parallelism that need not be the one that it has now.
     pub fn new(job: JobId, graph: &JobGraph, parallelism: Parallelism, recovered: Option<Recovered>) -> Self {
-        let chains = graph.chains();
+        let (chains, fed) = (graph.chains(), graph.edges.iter().map(|edge| edge.to).collect::<BTreeSet<_>>());
         Self {
             job,
             chains: chains.iter().map(|chain| (chain.id, graph.parallelism_max(&chain.operators))).collect(),
@@ -98,7 +98,7 @@ impl JobPlan {
             parallelism_min: graph.options.parallelism_min,
             sources: chains
                 .iter()
-                .filter(|chain| chain.operators.first().is_some_and(|head| graph.inputs(*head).next().is_none()))
+                .filter(|chain| chain.operators.first().is_some_and(|head| !fed.contains(head)))
                 .map(|chain| chain.id)
                 .collect(),
             links: regions::links(graph),
