@@ -9,7 +9,7 @@ use weir_types::job::{JobChange, JobFailure};
 use weir_types::store::StoreAddress;
 
 use super::Core;
-use super::event::{Effect, Then};
+use super::event::Then;
 use super::turn::Turn;
 use crate::checkpoint::{self, RunningAttempt, SourcePlan, SubtaskKey};
 use crate::metadata::{Command, JobRecord, Reply, SourceRecord};

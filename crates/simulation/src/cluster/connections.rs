@@ -1,6 +1,8 @@
 //! Calls to the store, and connections between TaskManagers and leaders: in order, as long as they last, but for copies that
 //! come late; what was under way when one breaks is lost.
 
+use std::collections::VecDeque;
+
 use weir_coordination::leader::{Event, SessionId};
 use weir_types::control::{FromTaskManager, ToTaskManager};
 use weir_types::ids::TaskManagerId;
@@ -18,6 +20,9 @@ pub(super) struct Session {
     pub(super) stalled_until: u64,
     down_at: u64,
     up_at: u64,
+    /// What is under way, oldest first.
+    down: VecDeque<ToTaskManager>,
+    up: VecDeque<FromTaskManager>,
 }
 
 impl World {
@@ -81,8 +86,17 @@ impl World {
             manager.session = Some(number);
             manager.heard_at = world.now;
             let now = world.now;
-            let session =
-                Session { manager: id, leadership, broken: false, stalled_until: 0, down_at: now, up_at: now };
+            let (down, up) = (VecDeque::new(), VecDeque::new());
+            let session = Session {
+                manager: id,
+                leadership,
+                broken: false,
+                stalled_until: 0,
+                down_at: now,
+                up_at: now,
+                down,
+                up,
+            };
             world.sessions.insert(number, session);
             world.tell_leader(leadership, Event::Registered { registration, session: SessionId(number) });
         });
@@ -95,9 +109,9 @@ impl World {
         let late = self.random.below(800);
         let Some(open) = self.sessions.get_mut(&session) else { return };
         open.down_at = open.down_at.max(self.now + delay);
-        let (at, manager) = (open.down_at, open.manager.clone());
-        if repeated {
-            let copy = message.clone();
+        let (at, manager, copy) = (open.down_at, open.manager.clone(), repeated.then(|| message.clone()));
+        open.down.push_back(message);
+        if let Some(copy) = copy {
             self.seen("a command is repeated");
             self.after(late, move |world| {
                 // Nothing outlives its connection: what a TaskManager says of itself when it connects again is true.
@@ -107,10 +121,11 @@ impl World {
                 }
             });
         }
-        self.at(at, move |world| world.deliver_down(session, message));
+        self.at(at, move |world| world.deliver_down(session));
     }
 
-    fn deliver_down(&mut self, session: u64, message: ToTaskManager) {
+    /// Delivers the oldest one: none overtakes another that has had to wait.
+    fn deliver_down(&mut self, session: u64) {
         let Some(open) = self.sessions.get(&session).filter(|open| !open.broken) else { return };
         let (manager, stalled_until) = (open.manager.clone(), open.stalled_until);
         let Some(found) = self.managers.get(&manager).filter(|manager| manager.session == Some(session)) else {
@@ -118,9 +133,10 @@ impl World {
         };
         let later = stalled_until.max(found.paused_until);
         if later > self.now {
-            return self.at(later, move |world| world.deliver_down(session, message));
+            return self.at(later, move |world| world.deliver_down(session));
         }
         let now = self.now;
+        let message = self.sessions.get_mut(&session).unwrap().down.pop_front().unwrap();
         if !matches!(message, ToTaskManager::Heartbeat(_)) {
             self.note(|| format!("{manager} ← {}", name_of(&message)));
         }
@@ -135,17 +151,18 @@ impl World {
         let delay = self.work_delay();
         let Some(open) = self.sessions.get_mut(&session) else { return };
         open.up_at = open.up_at.max(self.now + delay);
+        open.up.push_back(message);
         let at = open.up_at;
-        self.at(at, move |world| world.deliver_up(session, message));
+        self.at(at, move |world| world.deliver_up(session));
     }
 
-    fn deliver_up(&mut self, session: u64, message: FromTaskManager) {
-        let Some(open) = self.sessions.get(&session).filter(|open| !open.broken) else { return };
+    fn deliver_up(&mut self, session: u64) {
+        let Some(open) = self.sessions.get_mut(&session).filter(|open| !open.broken) else { return };
         if open.stalled_until > self.now {
             let later = open.stalled_until;
-            return self.at(later, move |world| world.deliver_up(session, message));
+            return self.at(later, move |world| world.deliver_up(session));
         }
-        let (from, leadership) = (open.manager.clone(), open.leadership);
+        let (from, leadership, message) = (open.manager.clone(), open.leadership, open.up.pop_front().unwrap());
         if let FromTaskManager::Status(status) = &message {
             self.note(|| format!("{from}: {} is {:?}", status.subtask, status.state));
         }

@@ -99,7 +99,7 @@ impl World {
     }
 
     /// A job like that of a savepoint goes on from it, beside that job or after it, perhaps at another parallelism.
-    fn restore_any(&mut self) {
+    pub(super) fn restore_any(&mut self) {
         let entry = self.any_savepoint().and_then(|id| self.leading_state()?.snapshots.get(&id).cloned());
         let Some(entry) = entry.filter(|_| self.jobs.len() < JOBS_MAX) else { return };
         let old = self.jobs[&entry.job].clone();

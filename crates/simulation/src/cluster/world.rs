@@ -33,8 +33,11 @@ pub(super) const TICK_MS: u64 = 20;
 const WITHOUT_ROOM: u64 = 250;
 /// Of a thousand seeds, so many go on with a lull and some more records.
 const WITH_LULL: u64 = 150;
-/// How long things go wrong.
+/// Of a thousand seeds, so many go on with a restore when all jobs have ended.
+const WITH_RESTORE: u64 = 200;
+/// How long things go wrong, and for how long they do again after such a restore.
 const TROUBLED_MS: u64 = 4_000;
+const TROUBLED_AGAIN_MS: u64 = 1_500;
 /// When virtual time begins.
 const EPOCH_MS: u64 = 1_000_000;
 
@@ -222,11 +225,7 @@ impl World {
 
     /// Runs until everything has healed and ended.
     pub(super) fn run(&mut self) {
-        while self.now < TROUBLED_MS {
-            self.trouble();
-            self.step();
-        }
-        self.heal();
+        self.trouble_for(TROUBLED_MS);
         if self.random.chance(WITHOUT_ROOM) {
             self.ask_without_room();
         }
@@ -235,6 +234,22 @@ impl World {
         }
         self.end_jobs();
         self.judge_end();
+        if self.random.chance(WITH_RESTORE) {
+            self.restore_any();
+            self.trouble_for(TROUBLED_AGAIN_MS);
+            self.end_jobs();
+            self.judge_end();
+        }
+    }
+
+    fn trouble_for(&mut self, ms: u64) {
+        self.troubled = true;
+        let until = self.now + ms;
+        while self.now < until {
+            self.trouble();
+            self.step();
+        }
+        self.heal();
     }
 
     // --- leaders --------------------------------------------------------------------------------------------------

@@ -66,7 +66,7 @@ fn a_position_in_a_split_that_the_job_does_not_have_fails_it() {
     let record = &cluster.state.jobs[&job(1)];
     assert_eq!(record.state, weir_types::job::JobState::Failed);
     let message = "table t has no split c any more, but the snapshot has a position in it";
-    assert_eq!(record.failures.last().unwrap().error.message, message);
+    assert_eq!(record.failures.last().unwrap().message, message);
 }
 
 #[test]
