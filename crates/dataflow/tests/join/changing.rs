@@ -11,7 +11,7 @@ use weir_dataflow::element::RowOp;
 use weir_dataflow::ttl::StateTtl;
 use weir_types::graph::JoinKind;
 
-use super::subtasks::{Folded, Row, Subtasks, less, spec, text_of};
+use super::subtasks::{Folded, Row, Subtasks, inserts, less, nested_loops, plain, spec, text_of};
 
 #[derive(Clone, Debug)]
 enum Event {
@@ -41,34 +41,10 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 1..25)
 }
 
-/// What the join of these rows is, as SQL defines it.
-fn joined(kind: JoinKind, conditional: bool, [left, right]: [&[Row]; 2]) -> BTreeMap<Vec<String>, usize> {
-    let matches = |l: &Row, r: &Row| l.key.is_some() && l.key == r.key && (!conditional || l.n < r.n);
-    let mut result = BTreeMap::new();
-    let mut add = |row: Vec<String>| *result.entry(row).or_default() += 1;
-    let pair = |l: Option<&Row>, r: Option<&Row>| [text_of(l), text_of(r)].concat();
-    for l in left {
-        let partners: Vec<&Row> = right.iter().filter(|r| matches(l, r)).collect();
-        match kind {
-            JoinKind::Semi if !partners.is_empty() => add(text_of(Some(l))),
-            JoinKind::Anti if partners.is_empty() => add(text_of(Some(l))),
-            JoinKind::Semi | JoinKind::Anti => {}
-            _ => partners.iter().for_each(|r| add(pair(Some(l), Some(r)))),
-        }
-        if matches!(kind, JoinKind::Left | JoinKind::Full) && partners.is_empty() {
-            add(pair(Some(l), None));
-        }
-    }
-    if matches!(kind, JoinKind::Right | JoinKind::Full) {
-        right.iter().filter(|r| !left.iter().any(|l| matches(l, r))).for_each(|r| add(pair(None, Some(r))));
-    }
-    result
-}
-
 fn check(kind: JoinKind, retracting: [bool; 2], conditional: bool, events: &[Event]) {
     let spec = spec(kind, retracting, conditional.then(less), None);
     let retracts = spec.retracts();
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 2), Folded::default());
+    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 2), Folded::default());
     let mut live = [Vec::new(), Vec::new()];
     for event in events {
         match event {
@@ -102,7 +78,8 @@ fn check(kind: JoinKind, retracting: [bool; 2], conditional: bool, events: &[Eve
             Event::Checkpoint(completes) => subtasks.checkpoint(*completes),
             Event::Restore(p, incremental) => subtasks = subtasks.rescale(*p, *incremental),
         }
-        assert_eq!(folded.rows, joined(kind, conditional, [&live[0], &live[1]]), "after {event:?}");
+        let expected = nested_loops(&spec, |l, r| !conditional || l.n < r.n, [&live[0], &live[1]]);
+        assert_eq!(folded.rows, expected, "after {event:?}");
         assert!(retracts || folded.retractions == 0);
     }
 }
@@ -134,14 +111,6 @@ proptest! {
     ) {
         check(kind, retracting, conditional, &events);
     }
-}
-
-fn plain(key: i64, n: i64) -> Row {
-    Row { key: Some(key), n, text: Some("t".to_owned()), ts: None }
-}
-
-fn inserts(rows: impl Iterator<Item = Row>) -> Vec<(RowOp, Row)> {
-    rows.map(|row| (RowOp::Insert, row)).collect()
 }
 
 #[test]

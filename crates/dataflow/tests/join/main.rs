@@ -6,6 +6,10 @@ mod bounded;
 #[cfg(test)]
 mod changing;
 #[cfg(test)]
+mod netting;
+#[cfg(test)]
+mod ranges;
+#[cfg(test)]
 #[path = "../snapshots/mod.rs"]
 mod snapshots;
 #[cfg(test)]

@@ -78,6 +78,55 @@ pub(crate) fn spec(
     }
 }
 
+/// The same join without a key, which one subtask runs.
+pub(crate) fn keyless(mut spec: JoinSpec) -> JoinSpec {
+    spec.inputs.iter_mut().for_each(|input| input.keys.clear());
+    JoinSpec { nulls_equal: Vec::new(), ..spec }
+}
+
+pub(crate) fn plain(key: i64, n: i64) -> Row {
+    Row { key: Some(key), n, text: Some("t".to_owned()), ts: None }
+}
+
+pub(crate) fn inserts(rows: impl Iterator<Item = Row>) -> Vec<(RowOp, Row)> {
+    rows.map(|row| (RowOp::Insert, row)).collect()
+}
+
+pub(crate) fn update(old: Row, new: Row) -> [(RowOp, Row); 2] {
+    [(RowOp::UpdateBefore, old), (RowOp::UpdateAfter, new)]
+}
+
+/// What the join of these rows is, as SQL defines it.
+pub(crate) fn nested_loops(
+    spec: &JoinSpec,
+    matches: impl Fn(&Row, &Row) -> bool,
+    [left, right]: [&[Row]; 2],
+) -> BTreeMap<Vec<String>, usize> {
+    let matches =
+        |l: &Row, r: &Row| (spec.nulls_equal.is_empty() || (l.key.is_some() && l.key == r.key)) && matches(l, r);
+    let (kind, mut result) = (spec.kind, BTreeMap::new());
+    let mut add = |l: Option<&Row>, r: Option<&Row>| {
+        let pair = [text_of(l), text_of(r)].concat();
+        *result.entry(spec.output.iter().map(|column| pair[*column].clone()).collect()).or_default() += 1;
+    };
+    for l in left {
+        let partners: Vec<&Row> = right.iter().filter(|r| matches(l, r)).collect();
+        match kind {
+            JoinKind::Semi if !partners.is_empty() => add(Some(l), None),
+            JoinKind::Anti if partners.is_empty() => add(Some(l), None),
+            JoinKind::Semi | JoinKind::Anti => {}
+            _ => partners.iter().for_each(|r| add(Some(l), Some(r))),
+        }
+        if matches!(kind, JoinKind::Left | JoinKind::Full) && partners.is_empty() {
+            add(Some(l), None);
+        }
+    }
+    if matches!(kind, JoinKind::Right | JoinKind::Full) {
+        right.iter().filter(|r| !left.iter().any(|l| matches(l, r))).for_each(|r| add(None, Some(r)));
+    }
+    result
+}
+
 fn output_schema(spec: &JoinSpec) -> SchemaRef {
     let joined = JoinSpec::joined(&schema(), &schema());
     let field = |column: &usize| joined.field(*column).clone().with_nullable(true);
@@ -96,6 +145,8 @@ pub(crate) fn text_of(row: Option<&Row>) -> Vec<String> {
 pub(crate) struct Folded {
     pub(crate) rows: BTreeMap<Vec<String>, usize>,
     pub(crate) retractions: usize,
+    /// Rows that came or went.
+    pub(crate) changes: usize,
     pub(crate) batches: usize,
     /// Bytes of the largest batch.
     pub(crate) most_bytes: usize,
@@ -116,6 +167,7 @@ impl Collector for Folded {
         assert_eq!(output, Output::Main);
         assert!(!batch.is_empty() && batch.len() <= 8192);
         self.batches += 1;
+        self.changes += batch.len();
         self.most_bytes = self.most_bytes.max(batch.bytes());
         let options = FormatOptions::default().with_null("NULL");
         // Times as numbers.
@@ -223,6 +275,14 @@ impl Subtasks {
 
     pub(crate) fn late_rows(&self) -> u64 {
         self.list.iter().map(Operator::late_rows).sum()
+    }
+
+    pub(crate) fn compared_pairs(&self) -> u64 {
+        self.list.iter().map(Join::compared_pairs).sum()
+    }
+
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.list.iter().map(Operator::state_bytes).sum()
     }
 
     /// Takes an incremental checkpoint, which completes or not.

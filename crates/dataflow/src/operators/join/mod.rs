@@ -3,6 +3,9 @@
 //! - A row that comes is inserted once for each partner; a row that is taken back deletes as many. Whoever reads the result folds it.
 //! - Where rows without partners are emitted too, every row knows how many it has: a first partner takes back the row with nulls, and
 //!   when the last one goes, it is emitted again. Semi and anti joins count in the same way, and emit rows of the left input only.
+//! - What a batch takes back and brings again is netted: nothing is emitted for a result that stays as it is ([`netting`]).
+//! - Where the condition compares values of both rows by their order, the rows of frequent keys are searched, not gone through
+//!   ([`index`]).
 //! - A row whose key has a null matches nothing, unless nulls are equal. It is not kept.
 //! - A join that is bounded in time has inserts only, in and out. It forgets rows when the watermark says that no partner can
 //!   come any more, and emits those without partners then. Rows that it emits may be older than the watermark by a time that is
@@ -17,12 +20,17 @@
 //! - Partners are emitted in steps, so that no key, however frequent, fills the memory.
 
 mod bounds;
+mod index;
 mod late;
+mod netting;
 mod paired_columns;
 mod pending;
 mod plan;
+mod ranges;
+mod settle;
 mod side;
 mod snapshot;
+mod tree;
 mod versions;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
@@ -44,7 +52,7 @@ use crate::operators::sorted::check_range;
 use crate::operators::ttl::StateTtl;
 use bounds::By;
 use paired_columns::{Found, Pairs, failed};
-use pending::{Candidates, Emitted, LATE, PAIRS_MAX, Pending};
+use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::JoinPlan;
 use side::{NONE, Side};
 
@@ -60,6 +68,7 @@ pub struct Join {
     keys: KeyTable,
     sides: [Side; 2],
     pending: Option<Pending>,
+    listed: Listed,
     candidates: Candidates,
     emitted: Emitted,
     /// Rows of the left input that are of no use any more; they are read until the batch is done.
@@ -67,6 +76,7 @@ pub struct Join {
     /// Rows that were to go at this watermark or before it have gone.
     gone_until: Horizon,
     late_rows: u64,
+    compared_pairs: u64,
     /// Where rows have a time to live.
     clock: Option<Clock>,
 }
@@ -84,11 +94,13 @@ impl Join {
             plan,
             range,
             pending: None,
+            listed: Listed::default(),
             candidates: Candidates::default(),
             emitted: Emitted::default(),
             gone: Vec::new(),
             gone_until: Horizon::new(range),
             late_rows: 0,
+            compared_pairs: 0,
             clock: None,
         })
     }
@@ -110,6 +122,11 @@ impl Join {
         Ok(self)
     }
 
+    /// How many pairs of rows it has looked at: the measure of its work that is the same on every machine.
+    pub fn compared_pairs(&self) -> u64 {
+        self.compared_pairs
+    }
+
     /// Keeps the rows of a batch, and finds out where their partners are.
     fn take_in(&mut self, input: usize, batch: Batch, passed: i64) -> Result<Pending> {
         let batch = batch.settled()?;
@@ -129,7 +146,7 @@ impl Join {
         if let Some(ends) = ends.as_ref().filter(|_| by == Some(By::Window)) {
             let late = |(row, end): &(usize, &i64)| **end <= self.gone_until.of(hashes[*row]).max(passed);
             for (row, _) in ends.iter().enumerate().filter(late) {
-                kept[row] = LATE;
+                kept[row] = LEFT_OUT;
                 self.late_rows += 1;
             }
         }
@@ -142,6 +159,8 @@ impl Join {
             let found = std::mem::replace(&mut by_row, vec![NONE; rows]);
             matching.iter().zip(found).for_each(|(&row, key)| by_row[row as usize] = key);
         }
+        let netted = self.net((input, &batch), (&by_row, &values), &mut kept)?;
+        self.update_indexes(1 - input, &by_row)?;
         let other = &self.sides[1 - input];
         let mut firsts: Vec<u32> =
             by_row.iter().map(|&key| if key == NONE { NONE } else { other.first(key) }).collect();
@@ -151,6 +170,10 @@ impl Join {
         }
         let only_keys = self.plan.only_keys_of(input);
         for (row, &key) in by_row.iter().enumerate().filter(|(_, key)| **key != NONE) {
+            if kept[row] == LEFT_OUT {
+                firsts[row] = NONE;
+                continue;
+            }
             let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
             let is_gone = op == RowOp::Delete as u8 || op == RowOp::UpdateBefore as u8;
             if is_gone && self.plan.takes_back(input) {
@@ -158,7 +181,8 @@ impl Join {
                 let was_there = self.sides[input].take_back(&self.keys, &values, (key, row), end)?;
                 if let Some(end) = end {
                     let is_joined = !was_there && end <= self.gone_until.of(hashes[row]);
-                    (kept[row], firsts[row]) = if is_joined { (NONE, self.version_at(key, end)) } else { (LATE, NONE) };
+                    (kept[row], firsts[row]) =
+                        if is_joined { (NONE, self.version_at(key, end)) } else { (LEFT_OUT, NONE) };
                 }
                 continue;
             }
@@ -191,7 +215,7 @@ impl Join {
                 Some(_) => {}
             }
         }
-        Ok(Pending::new(input, batch, by_row, kept, firsts).judged(ends, passed))
+        Ok(Pending::new(input, batch, by_row, kept, firsts).judged(ends, passed).with_netted(netted))
     }
 
     /// The rows that can have partners.
@@ -203,10 +227,11 @@ impl Join {
             .map(|(key, _)| key)
             .collect();
         let rows = 0..kept.len() as u32;
-        if strict.is_empty() && !kept.contains(&LATE) {
+        if strict.is_empty() && !kept.contains(&LEFT_OUT) {
             return rows.collect();
         }
-        let matches = |row: &u32| kept[*row as usize] != LATE && !strict.iter().any(|key| key.is_null(*row as usize));
+        let matches =
+            |row: &u32| kept[*row as usize] != LEFT_OUT && !strict.iter().any(|key| key.is_null(*row as usize));
         rows.filter(matches).collect()
     }
 
@@ -225,7 +250,7 @@ impl Join {
             return Ok(Progress::More);
         }
         let mut keys = Vec::new();
-        let left_out = pending.keys.iter().zip(&pending.kept).filter(|(_, kept)| **kept >= LATE);
+        let left_out = pending.keys.iter().zip(&pending.kept).filter(|(_, kept)| **kept >= LEFT_OUT);
         keys.extend(left_out.map(|(key, _)| *key));
         for slot in std::mem::take(&mut self.gone) {
             keys.push(self.sides[0].rows.owner(slot));

@@ -1,14 +1,16 @@
 //! Rows of a batch whose partners are being found: in steps, so that a row with very many fills no memory.
 
 use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::prep_null_mask_filter;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ColumnarValue;
-use weir_types::graph::JoinKind;
 use weir_types::{Error, Result};
 
 use super::Join;
+use super::netting::Netted;
 use super::paired_columns::{Found, Pairs, failed};
+use super::ranges::Value;
 use super::side::NONE;
 use crate::element::{Batch, RowOp};
 
@@ -17,8 +19,8 @@ pub(super) const PAIRS_MAX: usize = 8192;
 /// … unless fewer of them take so many bytes.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-/// Where a row is kept that came too late for its window.
-pub(super) const LATE: u32 = NONE - 1;
+/// Where a row is kept that has no effect: it came too late for its window, or another one of its batch undoes it.
+pub(super) const LEFT_OUT: u32 = NONE - 1;
 
 /// A batch of one input.
 #[derive(Debug)]
@@ -29,7 +31,7 @@ pub(super) struct Pending {
     pub(super) bytes: Vec<u32>,
     /// By row: the first row of the other input with its key.
     pub(super) firsts: Vec<u32>,
-    /// By row: where it is kept, or [`NONE`], or [`LATE`].
+    /// By row: where it is kept, or [`NONE`], or [`LEFT_OUT`].
     pub(super) kept: Vec<u32>,
     /// By row: its key.
     pub(super) keys: Vec<u32>,
@@ -37,20 +39,40 @@ pub(super) struct Pending {
     pub(super) ends: Option<Vec<i64>>,
     /// What late rows are judged by.
     pub(super) passed: i64,
+    pub(super) netted: Netted,
+    /// By row: the limits of its range, once an index is searched.
+    pub(super) limits: [Vec<Value>; 2],
     /// The row whose partners are looked for …
     row: usize,
     /// … and the next one that may be one.
     candidate: u32,
+    /// The first row of which not all pairs were looked at.
+    pub(super) open_row: usize,
     /// The first row that is not settled, and how many partners it has so far.
-    unsettled: usize,
-    partners: u32,
+    pub(super) unsettled: usize,
+    pub(super) partners: u32,
 }
 
 impl Pending {
     pub(super) fn new(input: usize, batch: Batch, keys: Vec<u32>, kept: Vec<u32>, firsts: Vec<u32>) -> Self {
         let (bytes, candidate) = (batch.row_bytes(), firsts.first().copied().unwrap_or(NONE));
-        let (ends, passed) = (None, i64::MIN);
-        Self { input, batch, bytes, firsts, kept, keys, ends, passed, row: 0, candidate, unsettled: 0, partners: 0 }
+        Self {
+            input,
+            batch,
+            bytes,
+            firsts,
+            kept,
+            keys,
+            ends: None,
+            passed: i64::MIN,
+            netted: Netted::default(),
+            limits: Default::default(),
+            row: 0,
+            candidate,
+            open_row: 0,
+            unsettled: 0,
+            partners: 0,
+        }
     }
 
     /// The same, whose rows go at these watermarks, and of which late ones are judged by what their partition had `passed`.
@@ -58,18 +80,26 @@ impl Pending {
         Self { ends, passed, ..self }
     }
 
+    /// The same, with what it takes back and brings again.
+    pub(super) fn with_netted(self, netted: Netted) -> Self {
+        Self { netted, ..self }
+    }
+
     pub(super) fn is_done(&self) -> bool {
-        self.row == self.firsts.len()
+        self.open_row == self.firsts.len()
     }
 
     /// Whether a row comes; else it is taken back.
     #[inline]
-    fn adds(&self, row: usize) -> bool {
-        self.batch
-            .ops
-            .as_ref()
-            .is_none_or(|ops| ops[row] == RowOp::Insert as u8 || ops[row] == RowOp::UpdateAfter as u8)
+    pub(super) fn adds(&self, row: usize) -> bool {
+        adds(&self.batch, row)
     }
+}
+
+/// Whether a row of a batch comes; else it is taken back.
+#[inline]
+pub(super) fn adds(batch: &Batch, row: usize) -> bool {
+    batch.ops.as_ref().is_none_or(|ops| ops[row] == RowOp::Insert as u8 || ops[row] == RowOp::UpdateAfter as u8)
 }
 
 /// Rows to be emitted: each of the batch, of those that are kept, or of both.
@@ -105,13 +135,15 @@ impl Emitted {
 /// Pairs of rows with equal keys.
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
-    rows: Vec<u32>,
-    slots: Vec<u32>,
+    pub(super) rows: Vec<u32>,
+    pub(super) slots: Vec<u32>,
+    /// By pair that matches: whether the twin of its row matches too; empty: none does.
+    stay: Vec<bool>,
 }
 
 impl Candidates {
     /// Leaves the pairs for which `keeps` is true.
-    pub(super) fn retain(&mut self, keeps: impl Fn(u32, u32) -> bool) {
+    pub(super) fn retain(&mut self, mut keeps: impl FnMut(u32, u32) -> bool) {
         let mut left = 0;
         for index in 0..self.rows.len() {
             let (row, slot) = (self.rows[index], self.slots[index]);
@@ -123,23 +155,64 @@ impl Candidates {
         self.rows.truncate(left);
         self.slots.truncate(left);
     }
+
+    /// Whether the result of a pair is there before the batch and after it.
+    #[inline]
+    pub(super) fn stays(&self, pair: usize) -> bool {
+        self.stay.get(pair).is_some_and(|stays| *stays)
+    }
+}
+
+/// Pairs that are to be looked at: as many as a batch has, or all that a search has found.
+#[derive(Debug, Default)]
+pub(super) struct Listed {
+    rows: Vec<u32>,
+    slots: Vec<u32>,
+    /// So many of them have been.
+    taken: usize,
+}
+
+impl Listed {
+    /// Hands over the next so many.
+    fn take(&mut self, count: usize, Candidates { rows, slots, stay }: &mut Candidates) {
+        stay.clear();
+        for (all, some) in [(&mut self.rows, rows), (&mut self.slots, slots)] {
+            some.clear();
+            if count == all.len() {
+                std::mem::swap(all, some);
+            } else {
+                some.extend_from_slice(&all[self.taken..self.taken + count]);
+            }
+        }
+        self.taken += count;
+        if self.taken >= self.rows.len() {
+            for all in [&mut self.rows, &mut self.slots] {
+                all.clear();
+                all.shrink_to(2 * PAIRS_MAX);
+            }
+            self.taken = 0;
+        }
+    }
 }
 
 impl Join {
     /// Finds some more partners, and notes what is to be emitted.
     pub(super) fn pair(&mut self, pending: &mut Pending) -> Result<()> {
         let mut candidates = std::mem::take(&mut self.candidates);
-        self.find(pending, &mut candidates);
-        if self.plan.condition.as_ref().is_some_and(|condition| condition.reads_texts) {
-            self.cut(pending, &mut candidates);
-        }
+        self.next_candidates(pending, &mut candidates)?;
         self.leave_out_over(pending, &mut candidates);
-        if !candidates.rows.is_empty() {
-            self.test(pending, &mut candidates)?;
+        self.compared_pairs += candidates.rows.len() as u64;
+        self.leave_matching(pending, &mut candidates)?;
+        if pending.netted.has_twins {
+            self.ask_twins(pending, &mut candidates)?;
         }
         if self.plan.kind.counts(0) || self.plan.kind.counts(1) {
             self.settle(pending, &candidates);
         } else {
+            if !candidates.stay.is_empty() {
+                let mut stay = std::mem::take(&mut candidates.stay).into_iter();
+                candidates.retain(|_, _| stay.next() != Some(true));
+            }
             let Emitted { ops, rows, slots, .. } = &mut self.emitted;
             match &pending.batch.ops {
                 None => ops.resize(ops.len() + candidates.rows.len(), RowOp::Insert as u8),
@@ -155,64 +228,57 @@ impl Join {
         Ok(())
     }
 
+    /// The next pairs: no more than a batch has.
+    fn next_candidates(&mut self, pending: &mut Pending, candidates: &mut Candidates) -> Result<()> {
+        let mut listed = std::mem::take(&mut self.listed);
+        if listed.rows.is_empty() {
+            self.list(pending, &mut listed)?;
+        }
+        let (rows, slots) = (&listed.rows[listed.taken..], &listed.slots[listed.taken..]);
+        let count = match self.plan.condition.as_ref().is_some_and(|condition| condition.reads_texts) {
+            true => self.sides[1 - pending.input].batch_len(&pending.bytes, rows, slots),
+            false => rows.len().min(PAIRS_MAX),
+        };
+        pending.open_row = rows.get(count).map_or(pending.row, |row| *row as usize);
+        listed.take(count, candidates);
+        self.listed = listed;
+        Ok(())
+    }
+
     /// Lists rows of equal keys, until there are enough or no more.
-    fn find(&self, pending: &mut Pending, candidates: &mut Candidates) {
-        let Candidates { rows, slots } = candidates;
-        rows.clear();
-        slots.clear();
-        let other = &self.sides[1 - pending.input];
+    fn list(&mut self, pending: &mut Pending, Listed { rows, slots, .. }: &mut Listed) -> Result<()> {
+        let kept = 1 - pending.input;
         // Where only keys matter, one row stands for all; a version has been chosen already.
-        let first_only = self.plan.only_keys_of(1 - pending.input) || self.plan.has_versions();
-        while pending.row < pending.firsts.len() {
-            while pending.candidate != NONE {
-                if rows.len() == PAIRS_MAX {
-                    return;
-                }
-                rows.push(pending.row as u32);
+        let first_only = self.plan.only_keys_of(kept) || self.plan.has_versions();
+        let has_ranges = self.plan.ranges[kept].is_some();
+        while pending.row < pending.firsts.len() && rows.len() < PAIRS_MAX {
+            let (row, before, other) = (pending.row, rows.len(), &self.sides[kept]);
+            let begins = has_ranges && pending.candidate != NONE && pending.candidate == pending.firsts[row];
+            if begins && other.indexes.has(pending.keys[row]) && self.search(pending, row, slots)? {
+                rows.resize(slots.len(), row as u32);
+                pending.candidate = NONE;
+            }
+            while pending.candidate != NONE && rows.len() < PAIRS_MAX {
+                rows.push(row as u32);
                 slots.push(pending.candidate);
                 pending.candidate = if first_only { NONE } else { other.next(pending.candidate) };
             }
-            pending.row += 1;
-            pending.candidate = pending.firsts.get(pending.row).copied().unwrap_or(NONE);
+            if begins && self.sides[kept].indexes.scanned(pending.keys[row], rows.len() - before) {
+                self.update_indexes(kept, &[pending.keys[row]])?;
+            }
+            if pending.candidate == NONE {
+                pending.row += 1;
+                pending.candidate = pending.firsts.get(pending.row).copied().unwrap_or(NONE);
+            }
         }
-    }
-
-    /// Leaves no more pairs than a batch has. The others are found again.
-    fn cut(&self, pending: &mut Pending, Candidates { rows, slots }: &mut Candidates) {
-        let count = self.sides[1 - pending.input].batch_len(&pending.bytes, rows, slots);
-        if let (Some(&row), Some(&slot)) = (rows.get(count), slots.get(count)) {
-            (pending.row, pending.candidate) = (row as usize, slot);
-            rows.truncate(count);
-            slots.truncate(count);
-        }
+        Ok(())
     }
 
     /// Leaves the pairs that fulfil the condition.
-    fn test(&self, pending: &Pending, candidates: &mut Candidates) -> Result<()> {
-        let Some(condition) = &self.plan.condition else { return Ok(()) };
-        let Candidates { rows, slots } = candidates;
-        let kept = 1 - pending.input;
-        let (plan, keys, side, batch) = (&self.plan, &self.keys, &self.sides[kept], Some(&pending.batch.rows));
-        let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, Found::default());
-        let columns = condition.reads.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
-        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
-        let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
-        drop(found);
-        let passed = match condition.expr.evaluate(&tested.map_err(|error| failed(&error))?)? {
-            ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))) => return Ok(()),
-            ColumnarValue::Scalar(_) => {
-                rows.clear();
-                slots.clear();
-                return Ok(());
-            }
-            ColumnarValue::Array(array) => match array.as_boolean_opt() {
-                Some(passed) if passed.null_count() > 0 => prep_null_mask_filter(passed),
-                Some(passed) => passed.clone(),
-                None => return Err(Error::internal("the condition of a join is not boolean")),
-            },
-        };
+    fn leave_matching(&self, pending: &Pending, Candidates { rows, slots, .. }: &mut Candidates) -> Result<()> {
+        let Some(passed) = self.test(pending, rows, slots)? else { return Ok(()) };
         let mut left = 0;
-        for index in passed.values().set_indices() {
+        for index in passed.set_indices() {
             (rows[left], slots[left]) = (rows[index], slots[index]);
             left += 1;
         }
@@ -221,84 +287,45 @@ impl Join {
         Ok(())
     }
 
-    /// Goes through rows and their partners in order, where it matters which rows have none.
-    fn settle(&mut self, pending: &mut Pending, pairs: &Candidates) {
-        for (&row, &slot) in pairs.rows.iter().zip(&pairs.slots) {
-            self.settle_until(pending, row as usize);
-            pending.partners = pending.partners.saturating_add(1);
-            self.match_row(pending, row, slot);
+    /// Finds out which partners of rows are those of their twins, too.
+    fn ask_twins(&mut self, pending: &Pending, Candidates { rows, slots, stay }: &mut Candidates) -> Result<()> {
+        let twin = |row: &u32| pending.netted.twin(*row as usize);
+        let pairs = rows.iter().zip(&*slots).filter_map(|(row, slot)| Some((twin(row)?, *slot)));
+        let (twins, partners): (Vec<u32>, Vec<u32>) = pairs.unzip();
+        self.compared_pairs += twins.len() as u64;
+        let mut answers = Vec::with_capacity(twins.len());
+        while answers.len() < twins.len() {
+            // A twin may be much longer than its row.
+            let (twins, partners) = (&twins[answers.len()..], &partners[answers.len()..]);
+            let count = self.sides[1 - pending.input].batch_len(&pending.bytes, twins, partners);
+            match self.test(pending, &twins[..count], &partners[..count])? {
+                Some(passed) => answers.extend(&passed),
+                None => answers.resize(answers.len() + count, true),
+            }
         }
-        let done = pending.row;
-        self.settle_until(pending, done);
+        let mut answers = answers.into_iter();
+        stay.extend(rows.iter().map(|row| twin(row).is_some() && answers.next() == Some(true)));
+        Ok(())
     }
 
-    /// A row of the batch matches one that is kept.
-    fn match_row(&mut self, pending: &Pending, row: u32, slot: u32) {
-        let Self { plan, sides, emitted, gone, clock, .. } = self;
-        let (side, adds) = (&mut sides[1 - pending.input], pending.adds(row as usize));
-        let Some(partners) = &mut side.partners else {
-            if !plan.kind.is_filter() {
-                emitted.push(adds, row, slot);
-            }
-            return;
-        };
-        let before = *partners.get(slot);
-        // The row had no partner until now, or has none from now on.
-        let alone = before == u32::from(!adds);
-        // How many there are matters only if some may go. To count another one renews the row's time to live.
-        if alone || plan.retracting[pending.input] || clock.is_some() {
-            *partners.get_mut(slot) = if adds { before.saturating_add(1) } else { before.saturating_sub(1) };
-            side.rows.mark(slot);
-        }
-        // Where event time bounds the join, rows without partners are emitted when they go.
-        let bounded = plan.bounds.is_some();
-        if plan.kind.is_filter() {
-            let passes = (plan.kind == JoinKind::Semi) == adds;
-            if alone && (passes || !bounded) {
-                emitted.push(passes, NONE, slot);
-            }
-            if alone && plan.forgets_matched() {
-                gone.push(slot);
-            }
-            return;
-        }
-        if alone && adds && !bounded {
-            emitted.push(false, NONE, slot);
-        }
-        emitted.push(adds, row, slot);
-        if alone && !adds {
-            emitted.push(true, NONE, slot);
-        }
-    }
-
-    /// All partners of the rows before this one are found.
-    fn settle_until(&mut self, pending: &mut Pending, row: usize) {
-        let Self { plan, sides, emitted, gone, .. } = self;
-        let Some(counts) = &mut sides[pending.input].partners else {
-            pending.unsettled = row;
-            return;
-        };
-        while pending.unsettled < row {
-            let (settled, partners) = (pending.unsettled, std::mem::take(&mut pending.partners));
-            pending.unsettled += 1;
-            let kept = pending.kept[settled];
-            if kept == LATE {
-                continue;
-            }
-            if kept != NONE {
-                *counts.get_mut(kept) = partners;
-                if partners > 0 && plan.forgets_matched() {
-                    gone.push(kept);
-                }
-            }
-            let emits = match plan.kind {
-                JoinKind::Semi => partners > 0,
-                // It may still find partners, if it is kept until event time says that none will come.
-                _ => partners == 0 && (plan.bounds.is_none() || kept == NONE),
-            };
-            if emits {
-                emitted.push(pending.adds(settled), settled as u32, NONE);
-            }
-        }
+    /// Which of these pairs fulfil the condition; none: all do.
+    fn test(&self, pending: &Pending, rows: &[u32], slots: &[u32]) -> Result<Option<BooleanBuffer>> {
+        let Some(condition) = self.plan.condition.as_ref().filter(|_| !rows.is_empty()) else { return Ok(None) };
+        let kept = 1 - pending.input;
+        let (plan, keys, side, batch) = (&self.plan, &self.keys, &self.sides[kept], Some(&pending.batch.rows));
+        let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, Found::default());
+        let columns = condition.reads.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+        let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
+        drop(found);
+        Ok(match condition.expr.evaluate(&tested.map_err(|error| failed(&error))?)? {
+            ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))) => None,
+            ColumnarValue::Scalar(_) => Some(BooleanBuffer::new_unset(rows.len())),
+            ColumnarValue::Array(array) => match array.as_boolean_opt() {
+                Some(passed) if passed.null_count() > 0 => Some(prep_null_mask_filter(passed).values().clone()),
+                Some(passed) => Some(passed.values().clone()),
+                None => return Err(Error::internal("the condition of a join is not boolean")),
+            },
+        })
     }
 }

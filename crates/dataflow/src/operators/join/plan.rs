@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use arrow_schema::{DataType, FieldRef, Schema, SchemaRef};
+use weir_functions::codec::decode_logical;
 use weir_state::values::Form;
 use weir_types::graph::{JoinKind, JoinSpec, TimeBounds};
 use weir_types::{Error, Result};
 
 use super::bounds::{Bounds, By};
+use super::ranges::Ranges;
 use crate::operators::calc::Expr;
 use crate::operators::sorted::RowPlan;
 
@@ -39,7 +41,13 @@ pub(super) struct JoinPlan {
     pub(super) versions_end: bool,
     pub(super) nulls_equal: Vec<bool>,
     pub(super) condition: Option<Condition>,
+    /// By input: how its rows are found by ranges, if the condition has any.
+    pub(super) ranges: [Option<Ranges>; 2],
     pub(super) output: Vec<InputColumn>,
+    /// By input: its keys and its columns in the output, if rows that are equal in these can be twins.
+    pub(super) shown: [Option<Vec<usize>>; 2],
+    /// By input: whether the output has none of its columns.
+    pub(super) hidden: [bool; 2],
     pub(super) schema: SchemaRef,
     pub(super) bounds: Option<Bounds>,
 }
@@ -82,6 +90,19 @@ impl JoinPlan {
             return Err(Error::invalid("a join that is bounded in time has an input that retracts rows"));
         }
         let bounds = spec.bounds.map(|bounds: TimeBounds| Bounds::new(&bounds, inputs)).transpose()?;
+        let logical = spec.condition.as_ref().map(decode_logical).transpose()?;
+        // A version is chosen before the condition is asked.
+        let ranged = logical.as_ref().filter(|_| !has_versions);
+        let ranges = ranged.map_or([None, None], |condition| Ranges::of(condition, &joined, width));
+        let is_volatile = logical.is_some_and(|condition| condition.is_volatile());
+        let shown = [0, 1].map(|input| {
+            let is_shown = |column: &usize| {
+                plans[input].keys.contains(column) || output.contains(&InputColumn { input, column: *column })
+            };
+            let shown: Vec<usize> = (0..inputs[input].fields().len()).filter(is_shown).collect();
+            (shown.len() < inputs[input].fields().len() && !is_volatile).then_some(shown)
+        });
+        let hidden = [0, 1].map(|input| output.iter().all(|column| column.input != input));
         Ok(Self {
             kind: spec.kind,
             inputs: plans,
@@ -89,7 +110,10 @@ impl JoinPlan {
             versions_end: spec.versions_end(),
             nulls_equal: spec.nulls_equal.clone(),
             condition,
+            ranges,
             output,
+            shown,
+            hidden,
             schema,
             bounds,
         })

@@ -8,6 +8,7 @@ use weir_state::values::Values;
 use weir_types::Result;
 
 use super::bounds::Ends;
+use super::index::Indexes;
 use super::late::Passed;
 use super::pending::{BATCH_BYTES, PAIRS_MAX};
 use super::plan::JoinPlan;
@@ -37,6 +38,8 @@ pub(super) struct Side {
     pub(super) ends: Ends,
     /// What late rows are judged by.
     pub(super) passed: Passed,
+    /// The rows of frequent keys in order, where the condition has ranges.
+    pub(super) indexes: Indexes,
 }
 
 impl Side {
@@ -53,6 +56,7 @@ impl Side {
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
             ends: Ends::default(),
             passed: Passed::default(),
+            indexes: Indexes::default(),
         }
     }
 
@@ -124,6 +128,11 @@ impl Side {
         self.deleted.as_ref().is_some_and(|deleted| *deleted.get(slot))
     }
 
+    /// A row that equals one of a batch, where rows are taken back.
+    pub(super) fn find(&mut self, values: &[Values], key: u32, row: usize) -> Option<u32> {
+        self.identity.as_mut()?.find(&self.rows, values, key, row)
+    }
+
     /// Forgets a row that equals one of a batch, which goes at the watermark `end` if event time says; answers whether there was one.
     pub(super) fn take_back(
         &mut self,
@@ -157,8 +166,10 @@ impl Side {
         }
         let older = self.next(slot);
         let newer = self.previous.as_ref().map_or(NONE, |previous| *previous.get(slot));
+        let key = self.rows.owner(slot);
+        self.indexes.remove(key, slot, older == NONE && newer == NONE);
         match newer {
-            NONE => *self.first.get_mut(self.rows.owner(slot)) = older,
+            NONE => *self.first.get_mut(key) = older,
             newer => *self.next.get_mut(newer) = older,
         }
         if let Some(previous) = &mut self.previous
@@ -209,7 +220,8 @@ impl Side {
         let links = self.first.bytes() + self.next.bytes() + self.previous.as_ref().map_or(0, Pages::bytes);
         let identity = self.identity.as_ref().map_or(0, Identity::bytes);
         let late = self.passed.capacity() * size_of::<(u32, i64)>() + self.deleted.as_ref().map_or(0, Pages::bytes);
-        self.rows.bytes() + links + identity + self.partners.as_ref().map_or(0, Pages::bytes) + self.ends.bytes() + late
+        let partners = self.partners.as_ref().map_or(0, Pages::bytes);
+        self.rows.bytes() + links + identity + partners + self.ends.bytes() + late + self.indexes.bytes()
     }
 }
 

@@ -77,6 +77,12 @@ impl Identity {
         Some(slot)
     }
 
+    /// A row that equals one of the batch in all columns, if there is one. It stays.
+    pub(crate) fn find(&mut self, rows: &RowTable, values: &[Values], key: u32, row: usize) -> Option<u32> {
+        let hash = self.hash(rows, values, key, row);
+        self.index.find(hash, |&slot| rows.owner(slot) == key && rows.get(slot).content() == self.packed).copied()
+    }
+
     /// Notes that a row of the batch is kept in a slot.
     pub(crate) fn add(&mut self, rows: &RowTable, values: &[Values], slot: u32, row: usize) {
         let hash = self.hash(rows, values, rows.owner(slot), row);

@@ -1,0 +1,179 @@
+//! The rows of frequent keys in the order that the condition asks for, so that a row is compared with those in its range alone.
+//!
+//! A key gets an index when its many rows have been gone through several times; others cost nothing. Rows are put into it when it is
+//! searched next, not when they come. Snapshots have none of this.
+
+use std::collections::BTreeSet;
+
+use arrow::array::ArrayRef;
+use hashbrown::HashMap;
+use weir_types::Result;
+
+use super::Join;
+use super::paired_columns::{Found, Pairs};
+use super::pending::Pending;
+use super::plan::InputColumn;
+use super::ranges::{Term, Value};
+use super::side::NONE;
+use super::tree::{Cut, Span, Tree};
+
+/// Fewer rows are compared as fast as they are searched.
+const MANY_ROWS: usize = 64;
+/// To go through all rows so many times costs about as much as to put them in order.
+const SCANS_MAX: u8 = 8;
+
+/// The indexes of one input.
+#[derive(Debug, Default)]
+pub(super) struct Indexes {
+    by_key: HashMap<u32, Index>,
+    /// How often the rows of a key without an index were gone through while they were many.
+    scans: HashMap<u32, u8>,
+    /// Bytes that the indexes hold.
+    bytes: usize,
+}
+
+/// The rows of one key, but for the newest.
+#[derive(Debug, Default)]
+struct Index {
+    tree: Tree,
+    /// By slot of the row: its node, if it has one.
+    nodes: HashMap<u32, u32>,
+    /// Rows whose place cannot be computed: they may be in any range.
+    unknown: BTreeSet<u32>,
+}
+
+impl Index {
+    fn bytes(&self) -> usize {
+        self.tree.bytes() + self.nodes.allocation_size() + self.unknown.len() * 2 * size_of::<u32>()
+    }
+}
+
+impl Indexes {
+    #[inline]
+    pub(super) fn has(&self, key: u32) -> bool {
+        !self.by_key.is_empty() && self.by_key.contains_key(&key)
+    }
+
+    /// Notes that so many rows of a key were gone through, and answers whether that has given it an index.
+    #[inline]
+    pub(super) fn scanned(&mut self, key: u32, rows: usize) -> bool {
+        if rows < MANY_ROWS || self.has(key) {
+            return false;
+        }
+        let scans = self.scans.entry(key).or_default();
+        *scans += 1;
+        if *scans < SCANS_MAX {
+            return false;
+        }
+        self.scans.remove(&key);
+        self.by_key.insert(key, Index::default());
+        true
+    }
+
+    fn change(&mut self, key: u32, change: impl FnOnce(&mut Index)) {
+        let Some(index) = self.by_key.get_mut(&key) else { return };
+        self.bytes -= index.bytes();
+        change(index);
+        self.bytes += index.bytes();
+    }
+
+    fn add(&mut self, key: u32, slot: u32, start: Value, end: Option<Value>) {
+        self.change(key, |index| {
+            let node = match (start, end) {
+                (Value::Point(start), None) => index.tree.insert(slot, start, None),
+                (Value::Point(start), Some(Value::Point(end))) => index.tree.insert(slot, start, Some(end)),
+                (Value::Unordered, _) | (_, Some(Value::Unordered)) => NONE,
+                (Value::Unknown, _) | (_, Some(Value::Unknown)) => {
+                    index.unknown.insert(slot);
+                    NONE
+                }
+            };
+            index.nodes.insert(slot, node);
+        });
+    }
+
+    /// A row goes, which may be the last of its key.
+    #[inline]
+    pub(super) fn remove(&mut self, key: u32, slot: u32, is_last: bool) {
+        if self.by_key.is_empty() && self.scans.is_empty() {
+            return;
+        }
+        if is_last {
+            self.scans.remove(&key);
+            self.bytes -= self.by_key.remove(&key).map_or(0, |index| index.bytes());
+            return;
+        }
+        self.change(key, |index| match index.nodes.remove(&slot) {
+            Some(NONE) => drop(index.unknown.remove(&slot)),
+            Some(node) => index.tree.remove(node),
+            None => {}
+        });
+    }
+
+    /// Bytes held.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.by_key.allocation_size() + self.scans.allocation_size()
+    }
+}
+
+impl Join {
+    /// Puts the rows that have come to these keys of an input into their indexes, where there are any.
+    pub(super) fn update_indexes(&mut self, kept: usize, keys: &[u32]) -> Result<()> {
+        let (side, mut slots) = (&self.sides[kept], Vec::new());
+        let Some(ranges) = self.plan.ranges[kept].as_ref().filter(|_| !side.indexes.by_key.is_empty()) else {
+            return Ok(());
+        };
+        let mut keys: Vec<u32> = keys.iter().copied().filter(|key| side.indexes.has(*key)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        for key in keys {
+            let (known, mut slot) = (&side.indexes.by_key[&key].nodes, side.first(key));
+            while slot != NONE && !known.contains_key(&slot) {
+                slots.push(slot);
+                slot = side.next(slot);
+            }
+        }
+        for slots in slots.chunks(side.batch_rows()) {
+            let starts = self.values_of_kept(kept, &ranges.start, slots)?;
+            let ends = ranges.end.as_ref().map(|end| self.values_of_kept(kept, end, slots)).transpose()?;
+            let (side, mut ends) = (&mut self.sides[kept], ends.into_iter().flatten());
+            for (&slot, start) in slots.iter().zip(starts) {
+                side.indexes.add(side.rows.owner(slot), slot, start, ends.next());
+            }
+        }
+        Ok(())
+    }
+
+    fn values_of_kept(&self, kept: usize, term: &Term, slots: &[u32]) -> Result<Vec<Value>> {
+        let (plan, keys, side) = (&self.plan, &self.keys, &self.sides[kept]);
+        let (pairs, found) = (Pairs { plan, keys, kept, side, batch: None, rows: slots, slots }, Found::default());
+        let columns = term.reads.iter().map(|&column| pairs.column(&found, InputColumn { input: kept, column }));
+        term.values(columns.collect::<Result<_>>()?)
+    }
+
+    /// Adds the rows that are in the range of a row of the batch, whose key has an index, and answers whether that range is known.
+    pub(super) fn search(&self, pending: &mut Pending, row: usize, slots: &mut Vec<u32>) -> Result<bool> {
+        let kept = 1 - pending.input;
+        let index = self.sides[kept].indexes.by_key.get(&pending.keys[row]);
+        let (Some(ranges), Some(index)) = (&self.plan.ranges[kept], index) else { return Ok(false) };
+        if pending.limits.iter().all(Vec::is_empty) {
+            for (values, limit) in pending.limits.iter_mut().zip(&ranges.limits) {
+                let Some(limit) = limit else { continue };
+                let columns = limit.term.reads.iter().map(|&column| ArrayRef::clone(pending.batch.rows.column(column)));
+                *values = limit.term.values(columns.collect())?;
+            }
+        }
+        let Some([starts, ends]) = ranges.spans(&pending.limits, row) else { return Ok(false) };
+        match pending.netted.moved(row).and_then(|twin| ranges.spans(&pending.limits, twin)) {
+            None => index.tree.search(starts, ends, slots),
+            // Nothing changes for the rows that are in both ranges.
+            Some([twin_starts, twin_ends]) => {
+                index.tree.search(Span { from: twin_starts.to, ..starts }, ends, slots);
+                let shared = Span { from: Cut::First, to: starts.to.min(twin_starts.to) };
+                index.tree.search(shared, Span { to: twin_ends.from, ..ends }, slots);
+            }
+        }
+        slots.extend(&index.unknown);
+        Ok(true)
+    }
+}

@@ -1,0 +1,167 @@
+//! What a batch takes back and brings again.
+//!
+//! - A row that goes and comes again as it was, or comes and goes, is left out.
+//! - A row that is replaced by one of its key that differs in no column of the output is that one's twin: a partner of both has the same
+//!   result as before, and nothing is emitted for it.
+//! - A row whose last partner goes while others of its key are still to come is an orphan. It is emitted as one without partners when the
+//!   batch is done, if it has found no new one.
+
+use arrow::array::ArrayRef;
+use hashbrown::{HashMap, HashSet};
+use weir_state::rows::Layout;
+use weir_state::values::{Form, Values};
+use weir_types::Result;
+
+use super::Join;
+use super::pending::{LEFT_OUT, adds};
+use super::side::NONE;
+use crate::element::Batch;
+
+/// What is known of a batch that both takes rows back and brings some; of others, nothing.
+#[derive(Debug, Default)]
+pub(super) struct Netted {
+    /// By row.
+    rows: Vec<Row>,
+    /// Whether some row has a twin.
+    pub(super) has_twins: bool,
+    /// Their slots.
+    pub(super) orphans: HashSet<u32>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Row {
+    twin: Option<u32>,
+    /// The condition tells it from its twin by its range alone, and its partners are not counted.
+    moved: bool,
+    /// A later row of the batch comes to its key.
+    followed: bool,
+    /// Its twin was emitted by itself, which is not taken back yet.
+    owes: bool,
+}
+
+impl Netted {
+    /// The row that replaces this one, or is replaced by it.
+    #[inline]
+    pub(super) fn twin(&self, row: usize) -> Option<u32> {
+        self.rows.get(row)?.twin
+    }
+
+    /// The same, if nothing needs to be known of the rows that are in the ranges of both.
+    pub(super) fn moved(&self, row: usize) -> Option<usize> {
+        self.rows.get(row).filter(|row| row.moved)?.twin.map(|twin| twin as usize)
+    }
+
+    /// Whether a later row of the batch comes to the key of this one.
+    pub(super) fn is_followed(&self, row: usize) -> bool {
+        self.rows.get(row).is_some_and(|row| row.followed)
+    }
+
+    /// Leaves it to this row to take back what its twin gave by itself.
+    pub(super) fn owe(&mut self, row: u32) {
+        self.rows[row as usize].owes = true;
+    }
+
+    /// The twin whose result this row has to take back or to keep, once.
+    #[inline]
+    pub(super) fn take_owed(&mut self, row: usize) -> Option<u32> {
+        let row = self.rows.get_mut(row)?;
+        row.twin.filter(|_| std::mem::take(&mut row.owes))
+    }
+}
+
+/// Some columns of a batch, row by row, as bytes that are equal where the values are.
+struct Packed {
+    bytes: Vec<u8>,
+    starts: Vec<usize>,
+}
+
+impl Packed {
+    fn new<'a>(columns: impl Iterator<Item = &'a ArrayRef> + Clone, rows: usize) -> Result<Self> {
+        let forms = columns.clone().map(|column| Form::of(column.data_type())).collect::<Result<Vec<_>>>()?;
+        let (values, layout) = (columns.map(Values::new).collect::<Result<Vec<_>>>()?, Layout::new(&forms));
+        let (mut bytes, mut starts) = (Vec::new(), vec![0]);
+        for row in 0..rows {
+            layout.pack(&values, row, &mut bytes);
+            starts.push(bytes.len());
+        }
+        Ok(Self { bytes, starts })
+    }
+
+    fn row(&self, row: usize) -> &[u8] {
+        &self.bytes[self.starts[row]..self.starts[row + 1]]
+    }
+
+    /// Offers each of these rows to `pairs` with the last equal one before it that is still single.
+    fn pair_off(&self, rows: impl Iterator<Item = usize>, mut pairs: impl FnMut(usize, usize) -> bool) {
+        let (mut last, mut before) = (HashMap::with_capacity(self.starts.len()), vec![NONE; self.starts.len()]);
+        for row in rows {
+            let last = last.entry(self.row(row)).or_insert(NONE);
+            if *last != NONE && pairs(*last as usize, row) {
+                *last = before[*last as usize];
+            } else {
+                before[row] = std::mem::replace(last, row as u32);
+            }
+        }
+    }
+}
+
+impl Join {
+    /// Nets a batch before any of it is kept: rows that cancel out are marked in `kept`. `keys` are those of its rows, `values` the
+    /// columns that are no keys.
+    pub(super) fn net(
+        &mut self,
+        (input, batch): (usize, &Batch),
+        (keys, values): (&[u32], &[Values]),
+        kept: &mut [u32],
+    ) -> Result<Netted> {
+        let (rows, columns) = (batch.len(), batch.rows.columns());
+        let comes = |row: usize| adds(batch, row);
+        if batch.ops.is_none() || self.plan.bounds.is_some() || (0..rows).all(|row| comes(row) == comes(0)) {
+            return Ok(Netted::default());
+        }
+        let (plan, side) = (&self.plan, &mut self.sides[input]);
+        Packed::new(columns.iter(), rows)?.pair_off(0..rows, |first, second| {
+            if comes(first) == comes(second) {
+                return false;
+            }
+            if comes(second) && keys[first] != NONE {
+                // What has outlived its time, or was never seen, does come.
+                let Some(slot) = side.find(values, keys[first], first) else { return false };
+                if self.clock.is_some() {
+                    side.rows.mark(slot);
+                }
+            }
+            (kept[first], kept[second]) = (LEFT_OUT, LEFT_OUT);
+            true
+        });
+        let counting = || (0..rows).filter(|&row| kept[row] != LEFT_OUT);
+        let mut netted = Netted { rows: vec![Row::default(); rows], ..Netted::default() };
+        if let Some(shown) = &plan.shown[input] {
+            let packed = |some: &[usize]| Packed::new(some.iter().map(|&column| &columns[column]), rows);
+            let ranges = plan.ranges[1 - input].as_ref().filter(|_| !plan.kind.counts(input));
+            let rest = ranges.map(|ranges| packed(&ranges.rest_reads)).transpose()?;
+            packed(shown)?.pair_off(counting(), |old, new| {
+                let replaces = !comes(old) && comes(new);
+                if !replaces || (keys[old] != NONE && side.find(values, keys[old], old).is_none()) {
+                    return false;
+                }
+                let moved = rest.as_ref().is_some_and(|rest| rest.row(old) == rest.row(new));
+                netted.rows[old] = Row { twin: Some(new as u32), moved, ..Row::default() };
+                netted.rows[new] = Row { twin: Some(old as u32), moved, ..Row::default() };
+                netted.has_twins = true;
+                true
+            });
+        }
+        if plan.kind.counts(1 - input) {
+            let mut coming = HashSet::new();
+            for row in counting().rev() {
+                if comes(row) {
+                    coming.insert(keys[row]);
+                } else {
+                    netted.rows[row].followed = coming.contains(&keys[row]);
+                }
+            }
+        }
+        Ok(netted)
+    }
+}

@@ -1,0 +1,232 @@
+//! What a join's condition says about the order of values: its conjuncts `left < right`, with an expression over one row on each side.
+//!
+//! They only choose which pairs are looked at; the whole condition decides about those. So an expression that cannot be computed from a
+//! row is no error here: that row is paired with all others, and the condition fails for it or does not.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch};
+use arrow_schema::{DataType, SchemaRef};
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Between, BinaryExpr, Case, Expr as Logical, Operator};
+use weir_functions::{decode_expr, encode_expr};
+use weir_state::values::{Data, Form, Values};
+use weir_types::Result;
+
+use super::paired_columns::failed;
+use super::tree::{Cut, Point, Span};
+use crate::operators::calc::Expr;
+
+/// Decimals of so many digits fit into a word.
+const WORD_DIGITS: u8 = 18;
+
+/// An expression over the rows of one input.
+#[derive(Clone, Debug)]
+pub(super) struct Term {
+    logical: Logical,
+    input: usize,
+    data_type: DataType,
+    expr: Expr,
+    /// The columns of the input that it reads.
+    pub(super) reads: Vec<usize>,
+    schema: SchemaRef,
+}
+
+/// What a term is for a row.
+#[derive(Clone, Debug)]
+pub(super) enum Value {
+    Point(Point),
+    /// NULL or NaN, which are neither less nor more than anything.
+    Unordered,
+    /// It cannot be computed.
+    Unknown,
+}
+
+/// `less < more`, or `less <= more`, of different inputs.
+#[derive(Debug)]
+struct Comparison {
+    less: Term,
+    more: Term,
+    strict: bool,
+    /// Its place among the conjuncts.
+    conjunct: usize,
+}
+
+/// How far a row that looks for partners lets a value of theirs go.
+#[derive(Debug)]
+pub(super) struct Limit {
+    pub(super) term: Term,
+    strict: bool,
+}
+
+/// How the rows of one input are ordered, and found by those of the other: they start no later than one limit, and end no earlier than
+/// another.
+#[derive(Debug)]
+pub(super) struct Ranges {
+    pub(super) start: Term,
+    /// None: rows end as they start.
+    pub(super) end: Option<Term>,
+    /// The latest start and the earliest end.
+    pub(super) limits: [Option<Limit>; 2],
+    /// The columns of the other input that the rest of the condition reads.
+    pub(super) rest_reads: Vec<usize>,
+}
+
+impl Ranges {
+    /// By the input whose rows are to be found, for a condition over `joined`, whose first `width` columns are the left input's.
+    pub(super) fn of(condition: &Logical, joined: &SchemaRef, width: usize) -> [Option<Self>; 2] {
+        let mut all = Vec::new();
+        add_conjuncts(condition, &mut all);
+        let comparison = |(conjunct, expr): (usize, &Logical)| {
+            let Logical::BinaryExpr(BinaryExpr { left, op, right }) = expr else { return None };
+            let (less, more) = match op {
+                Operator::Lt | Operator::LtEq => (left, right),
+                Operator::Gt | Operator::GtEq => (right, left),
+                _ => return None,
+            };
+            let (less, more) = (Term::new(less, joined, width)?, Term::new(more, joined, width)?);
+            let strict = matches!(op, Operator::Lt | Operator::Gt);
+            let fits = less.input != more.input && less.data_type == more.data_type;
+            fits.then_some(Comparison { less, more, strict, conjunct })
+        };
+        let comparisons: Vec<Comparison> = all.iter().enumerate().filter_map(comparison).collect();
+        [0, 1].map(|kept| {
+            let (upper, lower) = choose(&comparisons, kept);
+            let start = upper.map(|upper| &upper.less).or(lower.map(|lower| &lower.more))?.clone();
+            let end = lower.map(|lower| &lower.more).filter(|end| end.logical != start.logical).cloned();
+            let is_rest = |place: &usize| ![upper, lower].iter().flatten().any(|used| used.conjunct == *place);
+            let read = (0..all.len()).filter(is_rest).flat_map(|place| all[place].column_refs());
+            let read = read.filter_map(|column| joined.index_of(&column.name).ok());
+            let rest_reads = read.filter(|column| (*column < width) == (kept == 1));
+            let rest_reads = rest_reads.map(|column| if kept == 1 { column } else { column - width }).collect();
+            let limits = [
+                upper.map(|upper| Limit { term: upper.more.clone(), strict: upper.strict }),
+                lower.map(|lower| Limit { term: lower.less.clone(), strict: lower.strict }),
+            ];
+            Some(Self { start, end, limits, rest_reads })
+        })
+    }
+
+    /// Where the partners of a row start and end, given what the limits are for all rows of its batch; none: that is not known.
+    pub(super) fn spans<'a>(&self, values: &'a [Vec<Value>; 2], row: usize) -> Option<[Span<'a>; 2]> {
+        let cut = |limit: usize| {
+            let (upper, [open, closed]) =
+                if limit == 0 { (true, [Cut::Last, Cut::First]) } else { (false, [Cut::First, Cut::Last]) };
+            let Some(Limit { strict, .. }) = &self.limits[limit] else { return Some(open) };
+            match &values[limit][row] {
+                Value::Point(point) => Some(Cut::At { point, behind: upper != *strict }),
+                Value::Unordered => Some(closed),
+                Value::Unknown => None,
+            }
+        };
+        Some([Span { from: Cut::First, to: cut(0)? }, Span { from: cut(1)?, to: Cut::Last }])
+    }
+}
+
+/// The comparisons that limit values of an input from above and from below. Two that are about one value, of either input, leave the
+/// fewest pairs.
+fn choose(comparisons: &[Comparison], kept: usize) -> (Option<&Comparison>, Option<&Comparison>) {
+    let uppers = || comparisons.iter().filter(|comparison| comparison.less.input == kept);
+    let lowers = || comparisons.iter().filter(|comparison| comparison.more.input == kept);
+    let mut pairs = uppers().flat_map(|upper| lowers().map(move |lower| (upper, lower)));
+    match pairs
+        .find(|(upper, lower)| upper.less.logical == lower.more.logical || upper.more.logical == lower.less.logical)
+    {
+        Some((upper, lower)) => (Some(upper), Some(lower)),
+        None => (uppers().next(), lowers().next()),
+    }
+}
+
+/// Adds what must all be true for a condition to be.
+fn add_conjuncts(condition: &Logical, all: &mut Vec<Logical>) {
+    match condition {
+        Logical::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
+            add_conjuncts(left, all);
+            add_conjuncts(right, all);
+        }
+        Logical::Between(Between { expr, negated: false, low, high }) => {
+            all.push(Logical::clone(expr).gt_eq(Logical::clone(low)));
+            all.push(Logical::clone(expr).lt_eq(Logical::clone(high)));
+        }
+        // So plans say that what can fail is computed only for rows that have passed what stands before it.
+        Logical::Case(Case { expr: None, when_then_expr, else_expr: Some(last) })
+            if when_then_expr.iter().all(|(when, then)| guard(when, then).is_some()) =>
+        {
+            when_then_expr
+                .iter()
+                .filter_map(|(when, then)| guard(when, then))
+                .for_each(|part| add_conjuncts(part, all));
+            add_conjuncts(last, all);
+        }
+        other => all.push(other.clone()),
+    }
+}
+
+/// The condition of `WHEN condition IS NOT TRUE THEN FALSE`.
+fn guard<'a>(when: &'a Logical, then: &Logical) -> Option<&'a Logical> {
+    match (when, then) {
+        (Logical::IsNotTrue(condition), Logical::Literal(ScalarValue::Boolean(Some(false)), _)) => Some(condition),
+        _ => None,
+    }
+}
+
+impl Term {
+    /// None unless it reads one input, and is the same each time, of a type with an order.
+    fn new(logical: &Logical, joined: &SchemaRef, width: usize) -> Option<Self> {
+        let physical = decode_expr(&encode_expr(logical, String::new()).ok()?, joined).ok()?;
+        let data_type = physical.data_type(joined).ok()?;
+        let (reads, expr) = Expr::new(physical, "").over_what_it_reads().ok()?;
+        let input = usize::from(*reads.first()? >= width);
+        let is_ordered = Form::of(&data_type).is_ok() && !data_type.is_nested() && data_type != DataType::UInt64;
+        if !is_ordered || logical.is_volatile() || usize::from(*reads.last()? >= width) != input {
+            return None;
+        }
+        let schema = Arc::new(joined.project(&reads).ok()?);
+        let reads = reads.into_iter().map(|column| column - input * width).collect();
+        Some(Self { logical: logical.clone(), input, data_type, expr, reads, schema })
+    }
+
+    /// What it is for rows, of which `columns` are those that it reads.
+    pub(super) fn values(&self, columns: Vec<ArrayRef>) -> Result<Vec<Value>> {
+        let rows = RecordBatch::try_new(SchemaRef::clone(&self.schema), columns).map_err(|error| failed(&error))?;
+        let mut values = Vec::with_capacity(rows.num_rows());
+        self.add_values(&rows, &mut values)?;
+        Ok(values)
+    }
+
+    fn add_values(&self, rows: &RecordBatch, into: &mut Vec<Value>) -> Result<()> {
+        let count = rows.num_rows();
+        match self.expr.evaluate_array(rows) {
+            Ok(array) => {
+                let values = Values::new(&array)?;
+                into.extend((0..count).map(|row| self.value(&values, row)));
+            }
+            Err(_) if count > 1 => {
+                self.add_values(&rows.slice(0, count / 2), into)?;
+                self.add_values(&rows.slice(count / 2, count - count / 2), into)?;
+            }
+            Err(_) => into.push(Value::Unknown),
+        }
+        Ok(())
+    }
+
+    fn value(&self, values: &Values, row: usize) -> Value {
+        if values.is_null(row) {
+            return Value::Unordered;
+        }
+        Value::Point(match &values.data {
+            Data::Words(words) => Point::Word(words[row]),
+            Data::Floats(floats) if floats[row].is_nan() => return Value::Unordered,
+            Data::Floats(floats) => {
+                // Both zeros are one point.
+                let size = floats[row].abs().to_bits() as i64;
+                Point::Word(if floats[row] < 0.0 { -size } else { size })
+            }
+            Data::Wides(wides) if matches!(self.data_type, DataType::Decimal128(..=WORD_DIGITS, _)) => {
+                return i64::try_from(wides[row]).map_or(Value::Unknown, |word| Value::Point(Point::Word(word)));
+            }
+            Data::Wides(wides) => Point::Bytes((wides[row] ^ i128::MIN).to_be_bytes().into()),
+            Data::Bytes(bytes) => Point::Bytes(bytes.value(row).into()),
+        })
+    }
+}
