@@ -301,19 +301,37 @@ fn in_the_order_of_processing_time_rows_are_taken_as_they_come() {
 }
 
 #[test]
+fn results_that_are_final_are_computed_before_those_that_look_ahead() {
+    let plan = explain("SELECT LEAD(c, 2) OVER w, NTILE(4) OVER w, SUM(c) OVER w FROM t WINDOW w AS (ORDER BY ts)");
+    let lines =
+        plan.lines().map(str::trim).filter(|line| line.starts_with("frame:") || line.starts_with("aggregates:"));
+    assert_eq!(
+        lines.collect::<Vec<_>>(),
+        [
+            "frame: ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING",
+            "aggregates: NTILE(4)",
+            "frame: ROWS BETWEEN 2 FOLLOWING AND 2 FOLLOWING",
+            "aggregates: NTH_VALUE(c, 1)",
+            "frame: RANGE UNBOUNDED PRECEDING",
+            "aggregates: SUM(c)",
+        ]
+    );
+}
+
+#[test]
 fn what_is_refused() {
     insta::assert_snapshot!(refusals(&[
         "INSERT INTO files SELECT a, ROW_NUMBER() FROM t;",
         "INSERT INTO files SELECT a, ROW_NUMBER(c) OVER (ORDER BY c) FROM t;",
         "INSERT INTO files SELECT a, c FROM t WHERE ROW_NUMBER() OVER (ORDER BY c) = 1;",
         "INSERT INTO files SELECT a, SUM(c) OVER w FROM t;",
-        "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) FROM t;",
+        "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 FOLLOWING AND 1 PRECEDING) FROM t;",
         "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN a PRECEDING AND CURRENT ROW) FROM t;",
         "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts RANGE BETWEEN 5 PRECEDING AND CURRENT ROW) FROM t;",
         "INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY b RANGE BETWEEN 5 PRECEDING AND CURRENT ROW) FROM t;",
         "INSERT INTO files SELECT a, UPPER(b) OVER (ORDER BY ts) FROM t;",
         "INSERT INTO files SELECT a, LAG(c) OVER (PARTITION BY a) FROM t;",
-        "INSERT INTO files SELECT a, LAG(c, 200) OVER (ORDER BY ts) FROM t;",
+        "INSERT INTO files SELECT a, LAG(c, -2) OVER (ORDER BY ts) FROM t;",
         "INSERT INTO files SELECT a, LAG(c) OVER (ORDER BY ts ROWS 2 PRECEDING) FROM t;",
         "INSERT INTO files SELECT a, COUNT(*) OVER (ORDER BY r) FROM t;",
         "INSERT INTO files SELECT a, c FROM t ORDER BY 3 LIMIT 1;",
@@ -336,12 +354,12 @@ INSERT INTO files SELECT a, c FROM t WHERE ROW_NUMBER() OVER (ORDER BY c) = 1;
 INSERT INTO files SELECT a, SUM(c) OVER w FROM t;
     INVALID_SQL: line 3, column 41: window w does not exist
     hint: Define it before it is used: SELECT … FROM t WINDOW w AS (PARTITION BY … ORDER BY …).
-INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) FROM t;
-    UNSUPPORTED: line 3, column 29: a frame that does not end with the CURRENT ROW is not supported
-    hint: Write ROWS BETWEEN 10 PRECEDING AND CURRENT ROW, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED PRECEDING.
+INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 FOLLOWING AND 1 PRECEDING) FROM t;
+    INVALID_SQL: line 3, column 29: a frame that begins at 1 FOLLOWING cannot end at 1 PRECEDING
+    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED for a number.
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN a PRECEDING AND CURRENT ROW) FROM t;
     INVALID_SQL: line 3, column 67: a is no number of rows
-    hint: Write ROWS BETWEEN 10 PRECEDING AND CURRENT ROW, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED PRECEDING.
+    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED for a number.
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts RANGE BETWEEN 5 PRECEDING AND CURRENT ROW) FROM t;
     INVALID_SQL: line 3, column 68: expected an INTERVAL, found 5
     hint: Write INTERVAL '10' SECOND.
@@ -350,13 +368,13 @@ INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY b RANGE BETWEEN 5 PRECEDING AN
     hint: Order by a timestamp or an integer, or write ROWS.
 INSERT INTO files SELECT a, UPPER(b) OVER (ORDER BY ts) FROM t;
     UNSUPPORTED: line 3, column 29: UPPER with OVER is not supported
-    hint: ROW_NUMBER, RANK, DENSE_RANK, LAG and the aggregates take it.
+    hint: Aggregates take it, and the window functions of docs/sql.md.
 INSERT INTO files SELECT a, LAG(c) OVER (PARTITION BY a) FROM t;
     INVALID_SQL: line 3, column 29: LAG needs an order
     hint: Write LAG(x) OVER (PARTITION BY k ORDER BY ts), or LAG(x, 3, 0) OVER (…).
-INSERT INTO files SELECT a, LAG(c, 200) OVER (ORDER BY ts) FROM t;
-    UNSUPPORTED: line 3, column 36: LAG by 200 rows is not supported
-    hint: It takes up to 100.
+INSERT INTO files SELECT a, LAG(c, -2) OVER (ORDER BY ts) FROM t;
+    INVALID_SQL: line 3, column 37: -2 is no number of rows
+    hint: Write it out.
 INSERT INTO files SELECT a, LAG(c) OVER (ORDER BY ts ROWS 2 PRECEDING) FROM t;
     UNSUPPORTED: line 3, column 29: LAG with DISTINCT, FILTER or a frame is not supported
     hint: Leave it out.

@@ -2,6 +2,8 @@
 //! batches, any checkpoint, any restore.
 
 #[cfg(test)]
+mod frames;
+#[cfg(test)]
 mod harness;
 #[cfg(test)]
 mod over;

@@ -73,6 +73,7 @@ fn results(spec: &OverSpec, rows: &[&Row]) -> Vec<Vec<String>> {
                 };
                 rows.iter().filter(within).copied().collect()
             }
+            Frame::Between { .. } => panic!("these frames end with their rows"),
         };
         text_of(row).into_iter().chain(aggregate(&frame).into_iter().take(spec.aggregates.len())).collect()
     };

@@ -13,6 +13,7 @@ mod maps;
 mod math;
 pub(crate) mod nested;
 mod once;
+mod ordered;
 mod parts;
 mod percentile;
 mod printf;
@@ -48,6 +49,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
         math::FUNCTIONS,
         nested::FUNCTIONS,
         once::FUNCTIONS,
+        ordered::FUNCTIONS,
         parts::FUNCTIONS,
         percentile::FUNCTIONS,
         printf::FUNCTIONS,

@@ -1,18 +1,19 @@
 //! Calls of aggregates.
 //!
-//! LISTAGG and COLLECT are what ARRAY_AGG has gathered, written otherwise: so they share its state.
+//! LISTAGG and COLLECT are what ARRAY_AGG has gathered, written otherwise: so they share its state. With ORDER BY it is sorted
+//! whenever it is emitted.
 
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Case, lit};
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, FunctionArgExpr, Spanned};
+use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Spanned};
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
 use super::context::{Context, Value, call_placeholder};
-use crate::error::{invalid, start, unsupported};
+use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::Call;
 use crate::relations::simplify::conjunction;
 
@@ -62,6 +63,28 @@ impl Aggregate {
     }
 }
 
+/// What stands in the parentheses of a call, and behind them.
+#[derive(Clone, Copy)]
+pub(super) struct Arguments<'e> {
+    pub(super) distinct: bool,
+    pub(super) values: &'e [&'e FunctionArgExpr],
+    pub(super) order: &'e [ast::OrderByExpr],
+    pub(super) filter: Option<&'e ast::Expr>,
+}
+
+impl<'e> Arguments<'e> {
+    /// Nothing but these values.
+    pub(super) fn plain(values: &'e [&'e FunctionArgExpr]) -> Self {
+        Self { distinct: false, values, order: &[], filter: None }
+    }
+}
+
+/// Takes a call that is to be computed, and answers what stands for its result.
+pub(super) type Collect<'c> = &'c dyn Fn(Call) -> Expr;
+
+/// How gathered values are put in order: by this function, with these arguments behind them.
+type Sorting = (&'static str, Vec<Value>);
+
 /// Whether a function makes one value out of many rows.
 pub(crate) fn is_aggregate(name: &ast::ObjectName) -> bool {
     let name = match name.0.as_slice() {
@@ -72,38 +95,49 @@ pub(crate) fn is_aggregate(name: &ast::ObjectName) -> bool {
 }
 
 impl Context<'_> {
-    pub(super) fn aggregate(
-        self,
-        aggregate: Aggregate,
-        name: &str,
-        distinct: bool,
-        args: Vec<&FunctionArgExpr>,
-        filter: Option<&ast::Expr>,
-    ) -> Result<Value> {
+    /// An aggregate of the rows of a group.
+    pub(super) fn aggregate(self, aggregate: Aggregate, name: &str, arguments: Arguments<'_>) -> Result<Value> {
         let Some(calls) = self.calls else {
             return Err(invalid(self.at, format!("the aggregate {name} cannot be used here"))
                 .with_hint("Aggregates stand in SELECT and HAVING, and not within each other."));
         };
-        let inner = Self { calls: None, scalars: None, ..self };
+        let collect = |call: Call| {
+            let mut calls = calls.borrow_mut();
+            call_placeholder(calls.iter().position(|known| *known == call).unwrap_or_else(|| {
+                calls.push(call);
+                calls.len() - 1
+            }))
+        };
+        Self { calls: None, scalars: None, ..self }.collected(aggregate, name, arguments, &collect)
+    }
+
+    /// An aggregate whose arguments are bound here.
+    pub(super) fn collected(
+        self,
+        aggregate: Aggregate,
+        name: &str,
+        Arguments { distinct, values: args, order, filter }: Arguments<'_>,
+        collect: Collect<'_>,
+    ) -> Result<Value> {
         let function = aggregate.function();
         let (mut separator, mut fraction) = (None, None);
-        let argument = match args.as_slice() {
+        let argument = match args {
             [FunctionArgExpr::Wildcard] if function == AggregateFunction::Count && !distinct => None,
-            [FunctionArgExpr::Expr(expr)] => Some(inner.bind(expr)?),
+            [FunctionArgExpr::Expr(expr)] => Some(self.bind(expr)?),
             [FunctionArgExpr::Expr(expr), FunctionArgExpr::Expr(by)] if aggregate == Aggregate::Joined => {
-                separator = Some(inner.separator(name, by)?);
-                Some(inner.bind(expr)?)
+                separator = Some(self.separator(name, by)?);
+                Some(self.bind(expr)?)
             }
             [FunctionArgExpr::Expr(expr), FunctionArgExpr::Expr(part)] if aggregate == Aggregate::Percentile => {
-                fraction = Some(inner.fraction(part)?);
-                let number = inner.bind(expr)?;
+                fraction = Some(self.fraction(part)?);
+                let number = self.bind(expr)?;
                 if !types::is_numeric(&number.data_type) {
                     return Err(invalid(self.at, format!("{name} does not take {}", number.type_name())));
                 }
-                Some(inner.cast(number, &DataType::Float64)?)
+                Some(self.cast(number, &DataType::Float64)?)
             }
             [_] => return Err(invalid(self.at, format!("{name} does not take *"))),
-            several @ [_, ..] if function == AggregateFunction::Count => Some(inner.side_by_side(name, several)?),
+            several @ [_, ..] if function == AggregateFunction::Count => Some(self.side_by_side(name, several)?),
             _ => {
                 let takes = match aggregate {
                     Aggregate::Joined => "a text and a separator",
@@ -123,7 +157,7 @@ impl Context<'_> {
             Some(value) => result_type(function, &value.data_type)
                 .ok_or_else(|| invalid(self.at, format!("{name} does not take {}", value.type_name())))?,
         };
-        let mut filter = filter.map(|filter| inner.condition(filter)).transpose()?.map(|filter| filter.expr);
+        let mut filter = filter.map(|filter| self.condition(filter)).transpose()?.map(|filter| filter.expr);
         // Of arrays and rows only those that are there can be counted: nothing of them is kept.
         let is_counted = function == AggregateFunction::Count
             && !distinct
@@ -140,6 +174,14 @@ impl Context<'_> {
                 None => present,
             });
         }
+        let (argument, data_type, sorting) = match argument {
+            Some(value) if !order.is_empty() => {
+                let (gathered, sorting) = self.in_order(name, value, distinct, order)?;
+                let list = result_type(function, &gathered.data_type).unwrap_or(data_type);
+                (Some(gathered), list, Some(sorting))
+            }
+            argument => (argument, data_type, None),
+        };
         let nullable = function != AggregateFunction::Count;
         let call = Call {
             function,
@@ -150,14 +192,10 @@ impl Context<'_> {
             data_type: data_type.clone(),
             nullable,
         };
-        let index = {
-            let mut calls = calls.borrow_mut();
-            calls.iter().position(|known| *known == call).unwrap_or_else(|| {
-                calls.push(call);
-                calls.len() - 1
-            })
-        };
-        let value = Value::new(call_placeholder(index), data_type, nullable);
+        let mut value = Value::new(collect(call), data_type, nullable);
+        if let Some((sort, how)) = sorting {
+            value = self.call(sort, std::iter::once(value).chain(how).collect())?;
+        }
         match aggregate {
             Aggregate::Function(_) => Ok(value),
             Aggregate::Joined => {
@@ -170,6 +208,64 @@ impl Context<'_> {
                 self.call("$percentile", vec![value, fraction])
             }
         }
+    }
+
+    /// ORDER BY of a call, within its parentheses or behind them.
+    pub(super) fn order_within<'e>(
+        self,
+        name: &str,
+        args: &'e FunctionArguments,
+        within_group: &'e [ast::OrderByExpr],
+    ) -> Result<&'e [ast::OrderByExpr]> {
+        let clauses = if let FunctionArguments::List(list) = args { list.clauses.as_slice() } else { &[] };
+        let order = match (clauses, within_group) {
+            ([], order) => order,
+            ([FunctionArgumentClause::OrderBy(order)], []) => order,
+            ([FunctionArgumentClause::OrderBy(_)], _) => {
+                return Err(invalid(self.at, format!("{name} has ORDER BY twice")).with_hint("Leave one out."));
+            }
+            _ => return Err(unsupported(self.at, "this clause within the arguments", "Leave it out.")),
+        };
+        let is_list = matches!(
+            Aggregate::named(name),
+            Some(Aggregate::Joined | Aggregate::Function(AggregateFunction::ArrayAgg))
+        );
+        refuse_if(
+            !order.is_empty() && !is_list,
+            self.at,
+            &format!("ORDER BY in {name}"),
+            "LISTAGG and ARRAY_AGG take it.",
+        )?;
+        Ok(order)
+    }
+
+    /// What is gathered of values that are to be in an order, and how it is sorted.
+    fn in_order(
+        self,
+        name: &str,
+        value: Value,
+        distinct: bool,
+        order: &[ast::OrderByExpr],
+    ) -> Result<(Value, Sorting)> {
+        let (mut parts, mut letters) = (Vec::new(), String::new());
+        for by in order {
+            let key = self.bind(&by.expr)?;
+            let sort = self.sort_by(&key, by)?;
+            if parts.is_empty() && key.expr == value.expr {
+                // Whatever follows it decides between equal values.
+                let how = [!sort.descending, sort.nulls_first].map(|flag| Value::literal(ScalarValue::from(flag)));
+                return Ok((value, ("array_sort", how.into())));
+            }
+            let letter = if sort.descending { 'd' } else { 'a' };
+            letters.push(if sort.nulls_first { letter.to_ascii_uppercase() } else { letter });
+            parts.push(key);
+        }
+        if distinct {
+            return Err(invalid(self.at, format!("{name} with DISTINCT is ordered by something else than its value"))
+                .with_hint(format!("Write {name}(DISTINCT x ORDER BY x), or group the rows by the value first.")));
+        }
+        parts.push(value);
+        Ok((self.row_of(parts)?, ("$ordered", vec![Value::literal(ScalarValue::from(letters))])))
     }
 
     /// Several values as one that tells them apart: a text or, if one of them has parts, a ROW. NULL if one of them is.

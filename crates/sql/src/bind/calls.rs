@@ -8,10 +8,10 @@ use weir_functions::pattern::Pattern;
 use weir_functions::types::{self, Arithmetic};
 use weir_types::Result;
 
-use super::aggregates::Aggregate;
+use super::aggregates::{Aggregate, Arguments};
 use super::context::{Context, Value};
 use super::group_window::border_function;
-use super::over::rank_function;
+use super::over::needs_over;
 use crate::error::{invalid, refuse_if, unsupported};
 
 impl Context<'_> {
@@ -30,13 +30,14 @@ impl Context<'_> {
             _ => return Err(unsupported(self.at, format!("the qualified function name {name}"), "Use a plain name.")),
         };
         refuse_if(null_treatment.is_some(), self.at, "IGNORE NULLS", "Filter the nulls out.")?;
-        refuse_if(!within_group.is_empty(), self.at, "WITHIN GROUP", "See docs/sql.md for aggregates.")?;
         refuse_if(*parameters != FunctionArguments::None, self.at, "a function with parameters", "Leave them out.")?;
+        let order = self.order_within(&name, args, within_group)?;
         let (distinct, args) = self.arguments(args)?;
+        let arguments = Arguments { distinct, values: &args, order, filter: filter.as_deref() };
         if let Some(over) = over {
-            return self.over(&name, (distinct, args), filter.as_deref(), over);
+            return self.over(&name, arguments, over);
         }
-        if rank_function(&name).is_some() {
+        if needs_over(&name) {
             return Err(invalid(self.at, format!("{name} without OVER"))
                 .with_hint(format!("Write {name}() OVER (PARTITION BY … ORDER BY …).")));
         }
@@ -44,7 +45,7 @@ impl Context<'_> {
             return Ok(value);
         }
         if let Some(aggregate) = Aggregate::named(&name) {
-            return self.aggregate(aggregate, &name, distinct, args, filter.as_deref());
+            return self.aggregate(aggregate, &name, arguments);
         }
         refuse_if(filter.is_some(), self.at, &format!("FILTER on {name}"), "Only aggregates take it; use CASE.")?;
         refuse_if(distinct, self.at, &format!("DISTINCT in {name}"), "Only aggregates take it.")?;
@@ -73,8 +74,7 @@ impl Context<'_> {
             }
             FunctionArguments::List(list) => list,
         };
-        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
-        refuse_if(!clauses.is_empty(), self.at, "ORDER BY or another clause within the arguments", "Leave it out.")?;
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses: _ } = list;
         let args = args
             .iter()
             .map(|arg| match arg {

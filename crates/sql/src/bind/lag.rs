@@ -1,62 +1,156 @@
-//! `LAG(x [, rows [, default]]) OVER (…)`: the value of so many rows before, or the default where there is none. That row
-//! is the first one of a frame, and aggregates tell how many rows the frame has and what the first one holds.
+//! Window functions that go by the places of rows.
+//!
+//! `LAG(x [, rows [, default]])` is the value of so many rows before, or the default where there is none. That row is the first one of a
+//! frame, and aggregates tell how many rows the frame has and what the first one holds. The row of `LEAD` is a frame by itself.
 
+use std::num::NonZeroU64;
+
+use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
+use datafusion::prelude::Expr;
 use sqlparser::ast::{self, FunctionArgExpr, Spanned};
 use weir_types::Result;
-use weir_types::graph::{AggregateFunction, Frame};
+use weir_types::graph::{AggregateFunction, Frame, Positional};
 
-use super::aggregates::Aggregate;
+use super::aggregates::{Aggregate, Arguments, result_type};
 use super::context::{Context, Value};
 use crate::error::{invalid, start, unsupported};
-use crate::relations::OverWindow;
+use crate::relations::{Call, OverWindow};
 
-const EXAMPLE: &str = "Write LAG(x) OVER (PARTITION BY k ORDER BY ts), or LAG(x, 3, 0) OVER (…).";
-
-/// How far it may look back: each frame is gone through.
-const ROWS_MAX: u32 = 100;
+/// Takes a call that is to be computed over a frame, and answers what stands for its result.
+type Framing<'f> = &'f dyn Fn(Call, Frame) -> Expr;
 
 impl Context<'_> {
-    /// The value, whose aggregates are collected; the window gets the frame that they are over.
-    pub(super) fn lag(self, args: &[&FunctionArgExpr], window: &mut OverWindow) -> Result<Value> {
+    /// LAG or LEAD.
+    pub(super) fn neighbour(
+        self,
+        name: &str,
+        args: &[&FunctionArgExpr],
+        window: &OverWindow,
+        framing: Framing<'_>,
+    ) -> Result<Value> {
+        let wrong = |what: &str| {
+            invalid(self.at, format!("{name} {what}"))
+                .with_hint(format!("Write {name}(x) OVER (PARTITION BY k ORDER BY ts), or {name}(x, 3, 0) OVER (…)."))
+        };
         let (value, rows, default) = match args {
             [FunctionArgExpr::Expr(value)] => (value, 1, None),
             [FunctionArgExpr::Expr(value), FunctionArgExpr::Expr(rows)] => (value, self.rows(rows)?, None),
             [FunctionArgExpr::Expr(value), FunctionArgExpr::Expr(rows), FunctionArgExpr::Expr(default)] => {
-                (value, self.rows(rows)?, Some(default))
+                (value, self.rows(rows)?, Some(self.bind(default)?))
             }
-            _ => return Err(invalid(self.at, "LAG takes a value, a number of rows and a default").with_hint(EXAMPLE)),
+            _ => return Err(wrong("takes a value, a number of rows and a default")),
         };
         if window.order.is_empty() {
-            return Err(invalid(self.at, "LAG needs an order").with_hint(EXAMPLE));
+            return Err(wrong("needs an order"));
         }
-        window.frame = Frame::Rows { preceding: Some(rows.into()) };
-        let over = |function, arg| self.aggregate(Aggregate::Function(function), "LAG", false, vec![&arg], None);
-        let first = |value| over(AggregateFunction::FirstValue, FunctionArgExpr::Expr(value));
-        let plain = Context { calls: None, ..self };
-        let default = match default {
-            Some(default) => plain.bind(default)?,
-            None => Value::literal(ScalarValue::Null),
+        let frame = match name {
+            "LAG" => Frame::Rows { preceding: Some(rows.into()) },
+            _ => Frame::Between { rows: true, start: Some(rows.into()), end: Some(rows.into()) },
         };
-        let there = over(AggregateFunction::Count, FunctionArgExpr::Wildcard)?;
-        let (mut conditions, mut values) = (vec![there.expr.lt_eq(lit(i64::from(rows)))], vec![default]);
-        if plain.bind(value)?.nullable {
+        let over = |function, arg| {
+            self.collected(Aggregate::Function(function), name, Arguments::plain(&[&arg]), &|call| framing(call, frame))
+        };
+        let count = || over(AggregateFunction::Count, FunctionArgExpr::Wildcard).map(|count| count.expr);
+        if name == "LEAD" {
+            let next = self.nth_value(name, value, NonZeroU64::MIN, frame, framing)?;
+            let Some(default) = default else { return Ok(next) };
+            let (values, _) = self.unify(vec![default, next], name)?;
+            return self.case_of(vec![count()?.eq(lit(0_i64))], values);
+        }
+        let first = |value| over(AggregateFunction::FirstValue, FunctionArgExpr::Expr(value));
+        let default = default.unwrap_or_else(|| Value::literal(ScalarValue::Null));
+        let (mut conditions, mut values) = (vec![count()?.lt_eq(lit(i64::from(rows)))], vec![default]);
+        if self.bind(value)?.nullable {
             // The first value of a frame is the first that is no null.
             conditions.push(first(ast::Expr::IsNull(Box::new(value.clone())))?.expr);
             values.push(Value::literal(ScalarValue::Null));
         }
         values.push(first(value.clone())?);
-        let (values, _) = self.unify(values, "LAG")?;
+        let (values, _) = self.unify(values, name)?;
         self.case_of(conditions, values)
     }
 
-    fn rows(self, expr: &ast::Expr) -> Result<u32> {
-        let place = start(expr.span(), self.at);
-        match expr.to_string().parse() {
-            Ok(rows) if rows <= ROWS_MAX => Ok(rows),
-            Ok(rows) => Err(unsupported(place, format!("LAG by {rows} rows"), format!("It takes up to {ROWS_MAX}."))),
-            Err(_) => Err(invalid(place, format!("{expr} is no number of rows")).with_hint("Write it out.")),
-        }
+    /// NTILE, PERCENT_RANK, CUME_DIST or NTH_VALUE.
+    pub(super) fn positional(
+        self,
+        name: &str,
+        args: &[&FunctionArgExpr],
+        window: &OverWindow,
+        framing: Framing<'_>,
+    ) -> Result<Value> {
+        let (function, data_type) = match (name, args) {
+            ("PERCENT_RANK", []) => (Positional::PercentRank, DataType::Float64),
+            ("CUME_DIST", []) => (Positional::CumeDist, DataType::Float64),
+            ("NTILE", [FunctionArgExpr::Expr(parts)]) => {
+                (Positional::Ntile(self.positive(name, parts)?), DataType::Int64)
+            }
+            ("NTH_VALUE", [FunctionArgExpr::Expr(value), FunctionArgExpr::Expr(number)]) => {
+                // Aggregates that are final keep less than it needs.
+                let between = |rows, preceding: Option<u64>| {
+                    let start = preceding.map(|preceding| -i64::try_from(preceding).unwrap_or(i64::MAX));
+                    Frame::Between { rows, start, end: Some(0) }
+                };
+                let frame = match window.frame {
+                    Frame::Rows { preceding } => between(true, preceding),
+                    Frame::Range { preceding } => between(false, preceding),
+                    frame @ Frame::Between { .. } => frame,
+                };
+                return self.nth_value(name, value, self.positive(name, number)?, frame, framing);
+            }
+            _ => {
+                let example = match name {
+                    "NTILE" => "4",
+                    "NTH_VALUE" => "x, 2",
+                    _ => "",
+                };
+                return Err(invalid(self.at, format!("{name} does not take these arguments"))
+                    .with_hint(format!("Write {name}({example}) OVER (PARTITION BY … ORDER BY …).")));
+            }
+        };
+        Ok(called(function, None, data_type, Frame::WHOLE, framing))
     }
+
+    fn nth_value(
+        self,
+        name: &str,
+        value: &ast::Expr,
+        number: NonZeroU64,
+        frame: Frame,
+        framing: Framing<'_>,
+    ) -> Result<Value> {
+        let value = self.bind(value)?;
+        let Some(data_type) = result_type(AggregateFunction::FirstValue, &value.data_type) else {
+            return Err(invalid(self.at, format!("{name} does not take {}", value.type_name())));
+        };
+        Ok(called(Positional::NthValue(number), Some(value.expr), data_type, frame, framing))
+    }
+
+    fn rows(self, expr: &ast::Expr) -> Result<u32> {
+        let wrong =
+            |_| invalid(start(expr.span(), self.at), format!("{expr} is no number of rows")).with_hint("Write it out.");
+        expr.to_string().parse().map_err(wrong)
+    }
+
+    fn positive(self, name: &str, expr: &ast::Expr) -> Result<NonZeroU64> {
+        let (place, text) = (start(expr.span(), self.at), expr.to_string());
+        text.parse().map_err(|_| match text.parse::<f64>() {
+            Ok(_) => invalid(place, format!("{name} takes a whole number from 1 on, not {expr}")),
+            Err(_) => unsupported(place, format!("{name} with a number that is no literal"), "Write it out."),
+        })
+    }
+}
+
+/// The result of a function that is NULL only where it picks a value.
+fn called(
+    function: Positional,
+    argument: Option<Expr>,
+    data_type: DataType,
+    frame: Frame,
+    framing: Framing<'_>,
+) -> Value {
+    let (function, nullable) = (AggregateFunction::Positional(function), argument.is_some());
+    let call = Call { function, argument, distinct: false, filter: None, data_type: data_type.clone(), nullable };
+    Value::new(framing(call, frame), data_type, nullable)
 }

@@ -1,25 +1,23 @@
 //! Calls with OVER, and the windows that they name.
 
-use std::cell::RefCell;
-
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::Column as DfColumn;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, FunctionArgExpr, Ident, Spanned};
+use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 use weir_types::graph::{Frame, RankFunction};
 
-use super::aggregates::Aggregate;
-use super::context::{Context, OverCall, OverFunction, Overs, Value, call_placeholder, placeholder_index};
+use super::aggregates::{Aggregate, Arguments};
+use super::context::{Context, OverCall, OverFunction, Overs, Value};
 use super::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{OverWindow, Sort, column, internal};
 
 /// What a frame may look like.
-const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND CURRENT ROW, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND \
-    CURRENT ROW, or UNBOUNDED PRECEDING.";
+const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND \
+    CURRENT ROW, or UNBOUNDED for a number.";
 
 /// The function that ranks rows by this name.
 pub(super) fn rank_function(name: &str) -> Option<RankFunction> {
@@ -31,74 +29,50 @@ pub(super) fn rank_function(name: &str) -> Option<RankFunction> {
     })
 }
 
+/// Whether a function is nothing without OVER.
+pub(super) fn needs_over(name: &str) -> bool {
+    rank_function(name).is_some() || ["LAG", "LEAD", "NTILE", "PERCENT_RANK", "CUME_DIST", "NTH_VALUE"].contains(&name)
+}
+
 impl Context<'_> {
     /// `name(args) [FILTER (…)] OVER window`
-    pub(super) fn over(
-        self,
-        name: &str,
-        (distinct, args): (bool, Vec<&FunctionArgExpr>),
-        filter: Option<&ast::Expr>,
-        window: &ast::WindowType,
-    ) -> Result<Value> {
+    pub(super) fn over(self, name: &str, arguments: Arguments<'_>, window: &ast::WindowType) -> Result<Value> {
         let Some(overs) = self.overs else {
             return Err(invalid(self.at, format!("{name} with OVER cannot be used here"))
                 .with_hint("Calls with OVER stand in SELECT. Filter by their results in a query around it."));
         };
+        // Aggregates within it are those of the groups that it is over.
         let inner = Self { overs: None, scalars: None, ..self };
-        let (mut window, framed) = inner.over_window(overs, window)?;
-        let (functions, value) = match (rank_function(name), Aggregate::named(name)) {
-            (Some(function), _) => {
-                let extra = distinct || !args.is_empty() || filter.is_some() || framed;
-                refuse_if(
-                    extra,
-                    self.at,
-                    &format!("{name} with arguments or a frame"),
-                    "Write ROW_NUMBER() OVER (…).",
-                )?;
-                (vec![OverFunction::Rank(function)], Value::new(call_placeholder(0), DataType::Int64, false))
-            }
-            (None, aggregate) => {
-                let calls = RefCell::new(Vec::new());
-                let cx = Context { calls: Some(&calls), ..inner };
-                let value = match aggregate {
-                    Some(aggregate) => cx.aggregate(aggregate, name, distinct, args, filter)?,
-                    None if name == "LAG" => {
-                        let extra = distinct || filter.is_some() || framed;
-                        refuse_if(extra, self.at, "LAG with DISTINCT, FILTER or a frame", "Leave it out.")?;
-                        cx.lag(&args, &mut window)?
-                    }
-                    None => return Err(self.not_over(name)),
-                };
-                let calls = calls.into_inner().into_iter();
-                (calls.map(|call| OverFunction::Aggregate(Box::new(call))).collect(), value)
-            }
-        };
-        let mut calls = overs.calls.borrow_mut();
-        let collect = |function| {
-            let call = OverCall { function, window: window.clone(), at: self.at };
+        let (window, framed) = inner.over_window(overs, window)?;
+        let collect = |function, frame| {
+            let call = OverCall { function, window: OverWindow { frame, ..window.clone() }, at: self.at };
             let same = |known: &OverCall| known.function == call.function && known.window == call.window;
-            calls.iter().position(same).unwrap_or_else(|| {
+            let mut calls = overs.calls.borrow_mut();
+            placeholder(calls.iter().position(same).unwrap_or_else(|| {
                 calls.push(call);
                 calls.len() - 1
-            })
+            }))
         };
-        let indices: Vec<usize> = functions.into_iter().map(collect).collect();
-        // What is made of the results of calls is made of the columns that will have them.
-        let result = value.expr.transform(|expr| {
-            Ok(match placeholder_index(&expr).and_then(|call| indices.get(call)) {
-                Some(index) => Transformed::new(placeholder(*index), true, TreeNodeRecursion::Jump),
-                None => Transformed::no(expr),
-            })
-        });
-        Ok(Value { expr: result.data().map_err(internal)?, ..value })
-    }
-
-    fn not_over(self, name: &str) -> weir_types::Error {
-        let hint = match name {
-            "LEAD" => "The next row has not come yet: select LAG(x) OVER (…) beside that one.",
-            _ => "ROW_NUMBER, RANK, DENSE_RANK, LAG and the aggregates take it.",
-        };
-        unsupported(self.at, format!("{name} with OVER"), hint)
+        let framing = |call, frame| collect(OverFunction::Aggregate(Box::new(call)), frame);
+        if let Some(aggregate) = Aggregate::named(name) {
+            return inner.collected(aggregate, name, arguments, &|call| framing(call, window.frame));
+        }
+        let extra = arguments.distinct || arguments.filter.is_some() || (framed && name != "NTH_VALUE");
+        if let Some(function) = rank_function(name) {
+            let what = format!("{name} with arguments or a frame");
+            refuse_if(extra || !arguments.values.is_empty(), self.at, &what, "Write ROW_NUMBER() OVER (…).")?;
+            return Ok(Value::new(collect(OverFunction::Rank(function), window.frame), DataType::Int64, false));
+        }
+        if !needs_over(name) {
+            let hint = "Aggregates take it, and the window functions of docs/sql.md.";
+            return Err(unsupported(self.at, format!("{name} with OVER"), hint));
+        }
+        let what = if name == "NTH_VALUE" { "DISTINCT or FILTER" } else { "DISTINCT, FILTER or a frame" };
+        refuse_if(extra, self.at, &format!("{name} with {what}"), "Leave it out.")?;
+        match name {
+            "LAG" | "LEAD" => inner.neighbour(name, arguments.values, &window, &framing),
+            _ => inner.positional(name, arguments.values, &window, &framing),
+        }
     }
 
     /// A window, and whether it says which rows of a key it is over.
@@ -148,7 +122,7 @@ impl Context<'_> {
             window.order.push(self.sort(sort)?);
         }
         if let Some(frame) = window_frame {
-            window.frame = self.frame(frame, order_by)?;
+            window.frame = self.frame(frame, &window, order_by)?;
             framed = true;
         }
         Ok((window, framed))
@@ -169,38 +143,58 @@ impl Context<'_> {
         Ok(Sort { expr: value.expr.clone(), descending, nulls_first: nulls_first.unwrap_or(!descending) })
     }
 
-    fn frame(self, frame: &ast::WindowFrame, order_by: &[ast::OrderByExpr]) -> Result<Frame> {
+    fn frame(self, frame: &ast::WindowFrame, window: &OverWindow, order_by: &[ast::OrderByExpr]) -> Result<Frame> {
+        use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
         let ast::WindowFrame { units, start_bound, end_bound } = frame;
-        let ends_here = matches!(end_bound, None | Some(ast::WindowFrameBound::CurrentRow));
-        refuse_if(!ends_here, self.at, "a frame that does not end with the CURRENT ROW", FRAMES)?;
-        let preceding = match start_bound {
-            ast::WindowFrameBound::Preceding(preceding) => preceding.as_deref(),
-            ast::WindowFrameBound::CurrentRow => {
-                return Ok(match units {
-                    ast::WindowFrameUnits::Rows => Frame::Rows { preceding: Some(0) },
-                    _ => Frame::Range { preceding: Some(0) },
-                });
-            }
-            ast::WindowFrameBound::Following(_) => return Err(unsupported(self.at, "FOLLOWING in a frame", FRAMES)),
-        };
-        match (units, preceding) {
-            (ast::WindowFrameUnits::Groups, _) => Err(unsupported(self.at, "GROUPS in a frame", FRAMES)),
-            (ast::WindowFrameUnits::Rows, None) => Ok(Frame::Rows { preceding: None }),
-            (ast::WindowFrameUnits::Range, None) => Ok(Frame::Range { preceding: None }),
-            (ast::WindowFrameUnits::Rows, Some(count)) => {
-                let place = start(count.span(), self.at);
-                let rows = count.to_string().parse();
-                let rows =
-                    rows.map_err(|_| invalid(place, format!("{count} is no number of rows")).with_hint(FRAMES))?;
-                Ok(Frame::Rows { preceding: Some(rows) })
-            }
-            (ast::WindowFrameUnits::Range, Some(distance)) => {
-                Ok(Frame::Range { preceding: Some(self.distance(distance, order_by)?) })
-            }
+        let (rows, end_bound) = (*units == ast::WindowFrameUnits::Rows, end_bound.as_ref().unwrap_or(&CurrentRow));
+        if let (Following(None), _)
+        | (_, Preceding(None))
+        | (CurrentRow, Preceding(_))
+        | (Following(_), Preceding(_) | CurrentRow) = (start_bound, end_bound)
+        {
+            return Err(invalid(self.at, format!("a frame that begins at {start_bound} cannot end at {end_bound}"))
+                .with_hint(FRAMES));
         }
+        let size = |bound: &ast::WindowFrameBound| match bound {
+            CurrentRow => Ok(Some(0)),
+            Preceding(None) | Following(None) => Ok(None),
+            // Without a number they are what a range is.
+            _ if *units == ast::WindowFrameUnits::Groups => Err(unsupported(self.at, "GROUPS in a frame", FRAMES)),
+            Preceding(Some(count)) | Following(Some(count)) if rows => {
+                count.to_string().parse().map(Some).map_err(|_| {
+                    invalid(start(count.span(), self.at), format!("{count} is no number of rows")).with_hint(FRAMES)
+                })
+            }
+            Preceding(Some(distance)) | Following(Some(distance)) => self.distance(distance, order_by).map(Some),
+        };
+        let sizes = (size(start_bound)?, size(end_bound)?);
+        match (sizes.0, end_bound) {
+            (preceding, CurrentRow) if rows => return Ok(Frame::Rows { preceding }),
+            (preceding, CurrentRow) if preceding.is_none() || window.order.len() == 1 => {
+                return Ok(Frame::Range { preceding });
+            }
+            _ => {}
+        }
+        let offset = |size: Option<u64>, bound: &ast::WindowFrameBound| {
+            let size = i64::try_from(size?).unwrap_or(i64::MAX);
+            Some(if matches!(bound, Preceding(_)) { -size } else { size })
+        };
+        let (start, end) = (offset(sizes.0, start_bound), offset(sizes.1, end_bound));
+        if start.is_none() && end.is_none() {
+            return Ok(Frame::WHOLE);
+        }
+        let is_beside = !rows && (start > Some(0) || end.is_some_and(|end| end < 0));
+        let by_key = window.order.iter().any(|sort| window.keys.contains(&sort.expr));
+        refuse_if(
+            is_beside && by_key,
+            self.at,
+            "RANGE with a distance in a column of PARTITION BY",
+            "Order by another one.",
+        )?;
+        Ok(Frame::Between { rows, start, end })
     }
 
-    /// How far a RANGE reaches back, in units of the column that rows are ordered by.
+    /// How far a RANGE reaches, in units of the column that rows are ordered by.
     fn distance(self, distance: &ast::Expr, order_by: &[ast::OrderByExpr]) -> Result<u64> {
         let place = start(distance.span(), self.at);
         let [order] = order_by else {
@@ -221,7 +215,8 @@ impl Context<'_> {
             }
         };
         let distance = count.checked_mul(units).and_then(|distance| u64::try_from(distance).ok());
-        distance.ok_or_else(|| invalid(place, "a frame reaches back, by no more than a few centuries"))
+        distance
+            .ok_or_else(|| invalid(place, "the distance of a frame is not negative, and no more than a few centuries"))
     }
 }
 

@@ -44,6 +44,17 @@ pub(crate) fn over_details(over: &OverSpec, input: Option<&SchemaRef>) -> Vec<St
     let frame = match over.frame {
         Frame::Rows { preceding } => format!("ROWS {} PRECEDING", reach(preceding)),
         Frame::Range { preceding } => format!("RANGE {} PRECEDING", reach(preceding)),
+        Frame::Between { rows, start, end } => {
+            let edge = |offset: Option<i64>, unbounded: &str| match offset {
+                None => format!("UNBOUNDED {unbounded}"),
+                Some(0) => "CURRENT ROW".to_owned(),
+                Some(offset) => {
+                    format!("{} {}", offset.unsigned_abs(), if offset < 0 { "PRECEDING" } else { "FOLLOWING" })
+                }
+            };
+            let units = if rows { "ROWS" } else { "RANGE" };
+            format!("{units} BETWEEN {} AND {}", edge(start, "PRECEDING"), edge(end, "FOLLOWING"))
+        }
     };
     let calls: Vec<String> = over.aggregates.iter().map(|call| call_text(call, input)).collect();
     let calls = (!calls.is_empty()).then(|| format!("aggregates: {}", calls.join(", ")));

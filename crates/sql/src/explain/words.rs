@@ -1,7 +1,7 @@
 //! What operators call columns and aggregate calls, in `EXPLAIN`.
 
 use arrow::datatypes::SchemaRef;
-use weir_types::graph::AggregateSpec;
+use weir_types::graph::{AggregateFunction, AggregateSpec, Positional};
 
 /// ` by key, key`
 pub(super) fn by(keys: &[usize], input: Option<&SchemaRef>) -> String {
@@ -22,6 +22,12 @@ pub(super) fn call_text(call: &AggregateSpec, input: Option<&SchemaRef>) -> Stri
     let function = call.function.name();
     let distinct = if call.distinct { "DISTINCT " } else { "" };
     let argument = call.argument.map_or("*".to_owned(), name);
+    let argument = match call.function {
+        AggregateFunction::Positional(Positional::NthValue(number)) => format!("{argument}, {number}"),
+        AggregateFunction::Positional(Positional::Ntile(parts)) => parts.to_string(),
+        AggregateFunction::Positional(_) => String::new(),
+        _ => argument,
+    };
     let filter = call.filter.map(|filter| format!(" FILTER (WHERE {})", name(filter))).unwrap_or_default();
     format!("{function}({distinct}{argument}){filter}")
 }

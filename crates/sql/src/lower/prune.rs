@@ -106,7 +106,13 @@ fn move_rank(rank: &mut RankSpec, place: impl Fn(usize) -> usize, rank_column: b
 }
 
 fn move_over(over: &mut OverSpec, place: impl Fn(usize) -> usize) {
-    let OverSpec { keys, order, frame: Frame::Rows { .. } | Frame::Range { .. }, aggregates, mode: _ } = over;
+    let OverSpec {
+        keys,
+        order,
+        frame: Frame::Rows { .. } | Frame::Range { .. } | Frame::Between { .. },
+        aggregates,
+        mode: _,
+    } = over;
     keys.iter_mut().for_each(|key| *key = place(*key));
     move_order(order, &place);
     for AggregateSpec { argument, filter, .. } in aggregates {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
+use sqlparser::tokenizer::Location;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Frame, OverMode, OverSpec, RankFunction, RankSpec, RowChanges, SortColumn,
 };
@@ -12,6 +13,7 @@ use weir_types::{Error, Result};
 use super::lowering::{Lowering, Piece};
 use super::node::{Node, NodeKind};
 use super::piece::PreCalc;
+use crate::error::unsupported;
 use crate::relations::over::{Time, by_time, emitted_by, time_of};
 use crate::relations::{Column, Kind, Ranking, Rel, Role, Sort, column, column_index};
 
@@ -38,6 +40,13 @@ impl Lowering<'_> {
         let node = match self.known(rel) {
             Some(node) => node,
             None => {
+                let by_clock = window.order.iter().any(|sort| time_of(&sort.expr, input) == Some(Time::Processing));
+                if by_clock && matches!(window.frame, Frame::Between { .. }) {
+                    // A row that is updated would have another processing time, and another place.
+                    let at = rel.columns.last().and_then(|column| column.at).unwrap_or(Location::empty());
+                    let what = "this function or frame in the order of processing time";
+                    return Err(unsupported(at, what, "Order by event time, or by another column."));
+                }
                 let mut pre = Self::all_of(input)?;
                 let keys = add_all(&mut pre, &window.keys)?;
                 let time = emitted_by(window, calls, input);

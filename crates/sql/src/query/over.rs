@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sqlparser::tokenizer::Location;
+use weir_types::graph::Frame;
 
 use crate::bind::{OverCall, OverFunction};
 use crate::relations::over::{aggregated, ranked};
@@ -21,6 +22,8 @@ pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Ve
             }
         }
     }
+    // Those whose results may be final come first: behind one that updates its rows, none is.
+    windows.sort_by_key(|(window, ..)| matches!(window.frame, Frame::Between { .. }));
     for (window, indices, at) in windows {
         let aggregates = indices.iter().filter_map(|&index| match &calls[index].function {
             OverFunction::Aggregate(call) => Some(call.as_ref().clone()),

@@ -11,6 +11,7 @@ use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
+use weir_types::graph::Frame;
 
 use super::column::{Column, Role, column_index};
 use super::rel::{Call, Kind, OverWindow, Ranking, Rel, Sort, ValueOrigin, origin};
@@ -59,6 +60,7 @@ pub(crate) fn by_time(order: &[Sort], input: &Rel) -> Option<Time> {
 /// of one instant may be sorted further.
 pub(crate) fn emitted_by(window: &OverWindow, calls: &[Call], input: &Rel) -> Option<Time> {
     match window.order.as_slice() {
+        _ if matches!(window.frame, Frame::Between { .. }) => None,
         [first, _, ..] if calls.is_empty() => by_time(std::slice::from_ref(first), input),
         order => by_time(order, input),
     }

@@ -9,8 +9,10 @@ fn lists_of_values() {
         r#"INSERT INTO out SELECT a, LISTAGG(b, b) FROM t GROUP BY a;"#,
         r#"INSERT INTO out SELECT a, LISTAGG(b, ',', 1) FROM t GROUP BY a;"#,
         r#"INSERT INTO out SELECT a, LISTAGG(*) FROM t GROUP BY a;"#,
-        r#"INSERT INTO out SELECT a, LISTAGG(b) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;"#,
-        r#"INSERT INTO out SELECT a, STRING_AGG(b ORDER BY b) FROM t GROUP BY a;"#,
+        r#"INSERT INTO out SELECT a, MAX(b) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;"#,
+        r#"INSERT INTO out SELECT a, LISTAGG(b ORDER BY a) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;"#,
+        r#"INSERT INTO out SELECT a, LISTAGG(b LIMIT 2) FROM t GROUP BY a;"#,
+        r#"INSERT INTO out SELECT a, STRING_AGG(DISTINCT b ORDER BY ts) FROM t GROUP BY a;"#,
         r#"INSERT INTO out SELECT a, COLLECT(b) FROM t GROUP BY a;"#,
         r#"INSERT INTO out SELECT a, MAX(DISTINCT b, 1) FROM t GROUP BY a;"#,
         r#"INSERT INTO out SELECT a, PERCENTILE(a, 0.5) FROM t GROUP BY a;"#,
@@ -26,12 +28,18 @@ INSERT INTO out SELECT a, LISTAGG(b, ',', 1) FROM t GROUP BY a;
     hint: It takes a text and a separator.
 INSERT INTO out SELECT a, LISTAGG(*) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 27: LISTAGG does not take *
-INSERT INTO out SELECT a, LISTAGG(b) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;
-    UNSUPPORTED: line 3, column 27: WITHIN GROUP is not supported
-    hint: See docs/sql.md for aggregates.
-INSERT INTO out SELECT a, STRING_AGG(b ORDER BY b) FROM t GROUP BY a;
-    UNSUPPORTED: line 3, column 27: ORDER BY or another clause within the arguments is not supported
+INSERT INTO out SELECT a, MAX(b) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;
+    UNSUPPORTED: line 3, column 27: ORDER BY in MAX is not supported
+    hint: LISTAGG and ARRAY_AGG take it.
+INSERT INTO out SELECT a, LISTAGG(b ORDER BY a) WITHIN GROUP (ORDER BY b) FROM t GROUP BY a;
+    INVALID_SQL: line 3, column 27: LISTAGG has ORDER BY twice
+    hint: Leave one out.
+INSERT INTO out SELECT a, LISTAGG(b LIMIT 2) FROM t GROUP BY a;
+    UNSUPPORTED: line 3, column 27: this clause within the arguments is not supported
     hint: Leave it out.
+INSERT INTO out SELECT a, STRING_AGG(DISTINCT b ORDER BY ts) FROM t GROUP BY a;
+    INVALID_SQL: line 3, column 27: STRING_AGG with DISTINCT is ordered by something else than its value
+    hint: Write STRING_AGG(DISTINCT x ORDER BY x), or group the rows by the value first.
 INSERT INTO out SELECT a, COLLECT(b) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 27: column EXPR$1 of the query is MAP<STRING, INT> but column b of the table is STRING
     hint: Write CAST(EXPR$1 AS STRING).
@@ -185,8 +193,11 @@ fn ranks_and_windows_of_rows() {
     insta::assert_snapshot!(refusals(&[
         r#"INSERT INTO out SELECT a, ROW_NUMBER() FROM t;"#,
         r#"INSERT INTO out SELECT a, b FROM t WHERE ROW_NUMBER() OVER (ORDER BY ts) = 1;"#,
-        r#"INSERT INTO out SELECT a, LEAD(b) OVER (ORDER BY ts) FROM t;"#,
-        r#"INSERT INTO out SELECT a, MAX(b) OVER (ORDER BY ts ROWS BETWEEN CURRENT ROW AND 1 FOLLOWING) FROM t;"#,
+        r#"INSERT INTO out SELECT a, LEAD(b) OVER (ORDER BY PROCTIME()) FROM t;"#,
+        r#"INSERT INTO out SELECT a, NTILE(0) OVER (ORDER BY ts) FROM t;"#,
+        r#"INSERT INTO out SELECT a, NTH_VALUE(b, a) OVER (ORDER BY ts) FROM t;"#,
+        r#"INSERT INTO out SELECT a, CUME_DIST(a) OVER (ORDER BY ts) FROM t;"#,
+        r#"INSERT INTO out SELECT a, MAX(b) OVER (PARTITION BY a ORDER BY a RANGE BETWEEN 1 FOLLOWING AND 2 FOLLOWING) FROM t;"#,
         r#"INSERT INTO out SELECT a, MAX(b) OVER w FROM t;"#,
         r#"INSERT INTO out SELECT a, MAX(b) OVER (ORDER BY b RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW) FROM t;"#,
         r#"INSERT INTO out SELECT a, b FROM t LIMIT a;"#,
@@ -203,12 +214,20 @@ INSERT INTO out SELECT a, ROW_NUMBER() FROM t;
 INSERT INTO out SELECT a, b FROM t WHERE ROW_NUMBER() OVER (ORDER BY ts) = 1;
     INVALID_SQL: line 3, column 42: ROW_NUMBER with OVER cannot be used here
     hint: Calls with OVER stand in SELECT. Filter by their results in a query around it.
-INSERT INTO out SELECT a, LEAD(b) OVER (ORDER BY ts) FROM t;
-    UNSUPPORTED: line 3, column 27: LEAD with OVER is not supported
-    hint: The next row has not come yet: select LAG(x) OVER (…) beside that one.
-INSERT INTO out SELECT a, MAX(b) OVER (ORDER BY ts ROWS BETWEEN CURRENT ROW AND 1 FOLLOWING) FROM t;
-    UNSUPPORTED: line 3, column 27: a frame that does not end with the CURRENT ROW is not supported
-    hint: Write ROWS BETWEEN 10 PRECEDING AND CURRENT ROW, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED PRECEDING.
+INSERT INTO out SELECT a, LEAD(b) OVER (ORDER BY PROCTIME()) FROM t;
+    UNSUPPORTED: line 3, column 27: this function or frame in the order of processing time is not supported
+    hint: Order by event time, or by another column.
+INSERT INTO out SELECT a, NTILE(0) OVER (ORDER BY ts) FROM t;
+    INVALID_SQL: line 3, column 33: NTILE takes a whole number from 1 on, not 0
+INSERT INTO out SELECT a, NTH_VALUE(b, a) OVER (ORDER BY ts) FROM t;
+    UNSUPPORTED: line 3, column 40: NTH_VALUE with a number that is no literal is not supported
+    hint: Write it out.
+INSERT INTO out SELECT a, CUME_DIST(a) OVER (ORDER BY ts) FROM t;
+    INVALID_SQL: line 3, column 27: CUME_DIST does not take these arguments
+    hint: Write CUME_DIST() OVER (PARTITION BY … ORDER BY …).
+INSERT INTO out SELECT a, MAX(b) OVER (PARTITION BY a ORDER BY a RANGE BETWEEN 1 FOLLOWING AND 2 FOLLOWING) FROM t;
+    UNSUPPORTED: line 3, column 27: RANGE with a distance in a column of PARTITION BY is not supported
+    hint: Order by another one.
 INSERT INTO out SELECT a, MAX(b) OVER w FROM t;
     INVALID_SQL: line 3, column 39: window w does not exist
     hint: Define it before it is used: SELECT … FROM t WINDOW w AS (PARTITION BY … ORDER BY …).

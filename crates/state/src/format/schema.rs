@@ -292,6 +292,7 @@ fn call_columns(
             ("squares", "_squares", DataType::Decimal128(38, 0)),
         ],
         _ if is_list(function, retracting) => Vec::new(),
+        AggregateFunction::Positional(_) => Vec::new(),
         ArrayAgg => vec![("values", "", DataType::Binary)],
         Min | Max | FirstValue | LastValue if float => vec![("value", "", DataType::Float64)],
         Min | Max | FirstValue | LastValue if text => vec![("value", "", DataType::Utf8)],

@@ -1,5 +1,7 @@
 //! Aggregate calls, and the aggregate whose results change as rows come.
 
+use std::num::NonZeroU64;
+
 use serde::{Deserialize, Serialize};
 
 use super::validate::Columns;
@@ -87,10 +89,25 @@ pub enum AggregateFunction {
     LastValue,
     /// All values as an array, nulls too; null over no rows.
     ArrayAgg,
+    /// What goes by the places of rows: only with OVER, where results are updated.
+    Positional(Positional),
+}
+
+/// Window functions that are no aggregates of values. All but the last have the whole partition as their frame.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Positional {
+    /// The rows before those that equal this one, as a share of all rows but one. DOUBLE NOT NULL.
+    PercentRank,
+    /// The rows up to the last that equals this one, as a share of all. DOUBLE NOT NULL.
+    CumeDist,
+    /// In which of so many parts the row is, from 1; the first parts have one row more. BIGINT NOT NULL.
+    Ntile(NonZeroU64),
+    /// The argument in this row of the frame, from 1; null if there are fewer.
+    NthValue(NonZeroU64),
 }
 
 impl AggregateFunction {
-    /// All of them.
+    /// All that aggregate values.
     pub const ALL: [Self; 12] = [
         Self::Count,
         Self::Sum,
@@ -121,6 +138,10 @@ impl AggregateFunction {
             Self::FirstValue => "FIRST_VALUE",
             Self::LastValue => "LAST_VALUE",
             Self::ArrayAgg => "ARRAY_AGG",
+            Self::Positional(Positional::PercentRank) => "PERCENT_RANK",
+            Self::Positional(Positional::CumeDist) => "CUME_DIST",
+            Self::Positional(Positional::Ntile(_)) => "NTILE",
+            Self::Positional(Positional::NthValue(_)) => "NTH_VALUE",
         }
     }
 }

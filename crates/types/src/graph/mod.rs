@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::changelog::Changelog;
 use crate::ids::{OperatorId, OperatorUid, Parallelism};
 
-pub use aggregate::{AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Slices};
+pub use aggregate::{AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices};
 pub use calc::{CalcSpec, ScalarExpr};
 pub use chain::Chain;
 pub use each::{LookupJoinSpec, UnnestSpec};

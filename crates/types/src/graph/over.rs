@@ -1,12 +1,12 @@
-//! OVER: aggregates over the rows before each row.
+//! OVER: aggregates over the rows around each row.
 
 use serde::{Deserialize, Serialize};
 
 use super::validate::Columns;
-use super::{AggregateSpec, RowChanges, SortColumn};
+use super::{AggregateFunction, AggregateSpec, Positional, RowChanges, SortColumn};
 use crate::error::{Error, Result};
 
-/// Which rows a result is over: it ends with the row that the result belongs to.
+/// Which rows a result is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Frame {
     /// The row and so many before it; none: all before it.
@@ -19,6 +19,20 @@ pub enum Frame {
         /// In units of the column that rows are ordered by.
         preceding: Option<u64>,
     },
+    /// Any other stretch, which may be empty: only where results are updated. Offsets are negative before the row.
+    Between {
+        /// Offsets count rows. Else they are as in [`Frame::Range`], and 0 stands for all rows that the order leaves equal.
+        rows: bool,
+        /// The offset of its first row; none: it begins with the first of all.
+        start: Option<i64>,
+        /// The offset of its last row; none: it ends with the last of all.
+        end: Option<i64>,
+    },
+}
+
+impl Frame {
+    /// All rows of the key.
+    pub const WHOLE: Self = Self::Between { rows: true, start: None, end: None };
 }
 
 /// When results are emitted.
@@ -37,7 +51,7 @@ pub enum OverMode {
     },
 }
 
-/// Aggregates over the rows before each row. Output columns: those of the input, then the aggregates.
+/// Aggregates over the rows around each row. Output columns: those of the input, then the aggregates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverSpec {
     /// Input columns that form the key; the hash exchange before the operator uses the same ones.
@@ -63,12 +77,27 @@ impl OverSpec {
         let read = self.keys.iter().chain(upserts).copied().chain(sorted);
         columns.reads(0, read.chain(AggregateSpec::reads(&self.aggregates)))?;
         columns.produces(width + self.aggregates.len())?;
-        let distance = matches!(self.frame, Frame::Range { preceding: Some(_) });
+        let distance = match self.frame {
+            Frame::Range { preceding } => preceding.is_some(),
+            Frame::Between { rows: false, start, end } => [start, end].into_iter().flatten().any(|offset| offset != 0),
+            Frame::Rows { .. } | Frame::Between { .. } => false,
+        };
         if distance && self.order.len() != 1 {
             return Err(Error::invalid("a distance in time without the one column that it is measured in"));
         }
         if self.mode == OverMode::EventTime && self.order.is_empty() {
             return Err(Error::invalid("the order of event time without a column that has it"));
+        }
+        if matches!(self.frame, Frame::Between { .. }) && !matches!(self.mode, OverMode::Updates { .. }) {
+            return Err(Error::invalid("results are final over a frame that does not end with its row"));
+        }
+        let fits = |call: &AggregateSpec| match call.function {
+            AggregateFunction::Positional(Positional::NthValue(_)) => call.argument.is_some(),
+            AggregateFunction::Positional(_) => self.frame == Frame::WHOLE,
+            _ => true,
+        };
+        if !self.aggregates.iter().all(fits) {
+            return Err(Error::invalid("a window function lacks its argument, or the frame of all rows"));
         }
         Ok(())
     }

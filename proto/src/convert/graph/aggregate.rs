@@ -1,7 +1,9 @@
 //! Aggregates, over windows and by keys alone.
 
+use std::num::NonZeroU64;
+
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Slices, WindowAggregateSpec,
+    AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, Positional, Slices, WindowAggregateSpec,
     WindowColumn, WindowSpec,
 };
 use weir_types::{Error, Result};
@@ -142,6 +144,10 @@ impl TryFrom<pb::LocalAggregate> for LocalAggregateSpec {
 impl From<&AggregateSpec> for pb::Aggregate {
     fn from(aggregate: &AggregateSpec) -> Self {
         let AggregateSpec { function, argument, distinct, filter } = aggregate;
+        let number = match function {
+            AggregateFunction::Positional(Positional::Ntile(number) | Positional::NthValue(number)) => number.get(),
+            _ => 0,
+        };
         let function = match function {
             AggregateFunction::Count => pb::aggregate::Function::Count,
             AggregateFunction::Sum => pb::aggregate::Function::Sum,
@@ -155,12 +161,17 @@ impl From<&AggregateSpec> for pb::Aggregate {
             AggregateFunction::FirstValue => pb::aggregate::Function::FirstValue,
             AggregateFunction::LastValue => pb::aggregate::Function::LastValue,
             AggregateFunction::ArrayAgg => pb::aggregate::Function::ArrayAgg,
+            AggregateFunction::Positional(Positional::PercentRank) => pb::aggregate::Function::PercentRank,
+            AggregateFunction::Positional(Positional::CumeDist) => pb::aggregate::Function::CumeDist,
+            AggregateFunction::Positional(Positional::Ntile(_)) => pb::aggregate::Function::Ntile,
+            AggregateFunction::Positional(Positional::NthValue(_)) => pb::aggregate::Function::NthValue,
         };
         Self {
             function: function.into(),
             argument: argument.map(column),
             distinct: *distinct,
             filter: filter.map(column),
+            number,
         }
     }
 }
@@ -169,7 +180,8 @@ impl TryFrom<pb::Aggregate> for AggregateSpec {
     type Error = Error;
 
     fn try_from(aggregate: pb::Aggregate) -> Result<Self> {
-        let pb::Aggregate { function, argument, distinct, filter } = aggregate;
+        let pb::Aggregate { function, argument, distinct, filter, number } = aggregate;
+        let number = || required(NonZeroU64::new(number), "the number of a window function");
         let function = match pb::aggregate::Function::try_from(function) {
             Ok(pb::aggregate::Function::Count) => AggregateFunction::Count,
             Ok(pb::aggregate::Function::Sum) => AggregateFunction::Sum,
@@ -183,6 +195,10 @@ impl TryFrom<pb::Aggregate> for AggregateSpec {
             Ok(pb::aggregate::Function::FirstValue) => AggregateFunction::FirstValue,
             Ok(pb::aggregate::Function::LastValue) => AggregateFunction::LastValue,
             Ok(pb::aggregate::Function::ArrayAgg) => AggregateFunction::ArrayAgg,
+            Ok(pb::aggregate::Function::PercentRank) => AggregateFunction::Positional(Positional::PercentRank),
+            Ok(pb::aggregate::Function::CumeDist) => AggregateFunction::Positional(Positional::CumeDist),
+            Ok(pb::aggregate::Function::Ntile) => AggregateFunction::Positional(Positional::Ntile(number()?)),
+            Ok(pb::aggregate::Function::NthValue) => AggregateFunction::Positional(Positional::NthValue(number()?)),
             Ok(pb::aggregate::Function::Unspecified) | Err(_) => return Err(unknown("aggregate function")),
         };
         Ok(Self {

@@ -101,6 +101,7 @@ impl From<&OverSpec> for pb::Over {
         let frame = match *frame {
             Frame::Rows { preceding } => pb::over::Frame::Rows(pb::Preceding { preceding }),
             Frame::Range { preceding } => pb::over::Frame::Range(pb::Preceding { preceding }),
+            Frame::Between { rows, start, end } => pb::over::Frame::Between(pb::Between { rows, start, end }),
         };
         let mode = match mode {
             OverMode::EventTime => pb::over::Mode::EventTime(pb::Unit {}),
@@ -127,6 +128,7 @@ impl TryFrom<pb::Over> for OverSpec {
         let frame = match required(frame, "a frame")? {
             pb::over::Frame::Rows(pb::Preceding { preceding }) => Frame::Rows { preceding },
             pb::over::Frame::Range(pb::Preceding { preceding }) => Frame::Range { preceding },
+            pb::over::Frame::Between(pb::Between { rows, start, end }) => Frame::Between { rows, start, end },
         };
         let mode = match required(mode, "when aggregates over rows are emitted")? {
             pb::over::Mode::EventTime(pb::Unit {}) => OverMode::EventTime,

@@ -145,7 +145,10 @@ fn every_kind_of_window_survives_the_wire() {
 
 #[test]
 fn every_aggregate_function_survives_the_wire() {
-    for function in AggregateFunction::ALL {
+    use weir_types::graph::Positional::{CumeDist, NthValue, Ntile, PercentRank};
+    let seven = 7.try_into().unwrap();
+    let positional = [PercentRank, CumeDist, Ntile(seven), NthValue(seven)].map(AggregateFunction::Positional);
+    for function in AggregateFunction::ALL.into_iter().chain(positional) {
         let spec = AggregateSpec { function, argument: None, distinct: false, filter: Some(3) };
         assert_eq!(AggregateSpec::try_from(pb::Aggregate::from(&spec)).unwrap(), spec);
     }
@@ -193,6 +196,9 @@ fn ranks_and_aggregates_over_rows_survive_the_wire() {
         let frame = if preceding == Some(9) { Frame::Range { preceding } } else { Frame::Rows { preceding } };
         let call = AggregateSpec { function: AggregateFunction::Max, argument: Some(1), distinct: false, filter: None };
         let spec = OverSpec { keys: vec![0], order: order.clone(), frame, aggregates: vec![call], mode };
+        assert_eq!(OverSpec::try_from(pb::Over::from(&spec)).unwrap(), spec);
+        let frame = Frame::Between { rows: preceding.is_some(), start: Some(-3), end: preceding.map(u64::cast_signed) };
+        let spec = OverSpec { frame, ..spec };
         assert_eq!(OverSpec::try_from(pb::Over::from(&spec)).unwrap(), spec);
     }
 }

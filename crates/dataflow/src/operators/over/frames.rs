@@ -10,6 +10,7 @@ use weir_state::values::{Data, Form};
 use weir_types::graph::{AggregateFunction, AggregateSpec, Frame};
 use weir_types::{Error, Result};
 
+use super::balanced::Balanced;
 use super::distinct::DistinctValues;
 use super::queue::{self, FrameState};
 use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
@@ -20,7 +21,7 @@ use crate::operators::aggregate::variance::{Moments, Sums};
 use crate::operators::sorted::list::Entry;
 
 /// Adds the frames of the entries in `wanted`, all of one key and in order, of which `equal` tells what the order leaves equal.
-/// In the frames, the first entry has the number `base`.
+/// In the frames, the first entry has the number `base`. They are those that end with their rows.
 pub(super) fn add_frames(
     frame: Frame,
     entries: &[Entry],
@@ -38,6 +39,7 @@ pub(super) fn add_frames(
                 start = preceding.map_or(0, |rows| index.saturating_sub(rows));
                 end = index + 1;
             }
+            Frame::Between { .. } => (start, end) = (index, index),
             Frame::Range { preceding } => {
                 end = end.max(index + 1);
                 while entries.get(end).is_some_and(|next| equal(entry, *next)) {
@@ -100,15 +102,31 @@ impl Calls {
     /// only ever move on cost no more than a few steps per row, however long they are; what does not [slide](slides) counts every frame
     /// out.
     pub(crate) fn over(&self, columns: &[ArrayRef], rows: usize, frames: &[Range<usize>]) -> Result<Vec<ArrayRef>> {
+        self.over_numbered(columns, rows, frames, None)
+    }
+
+    /// Whether some result depends on how the values of its frame are bracketed.
+    pub(super) fn are_rounded(&self) -> bool {
+        self.plan.calls.iter().any(is_rounded)
+    }
+
+    /// The same as [`Calls::over`]. Given the `numbers` of the rows, what is rounded depends on nothing but those of its frame.
+    pub(super) fn over_numbered(
+        &self,
+        columns: &[ArrayRef],
+        rows: usize,
+        frames: &[Range<usize>],
+        numbers: Option<&[i64]>,
+    ) -> Result<Vec<ArrayRef>> {
         let input = Input::new(&self.plan, columns, rows)?;
         if frames.is_empty() || !self.plan.calls.iter().any(|call| call.of_set && !slides(call)) {
-            return self.over_some(&input, frames);
+            return self.over_some(&input, frames, numbers);
         }
         let (mut parts, mut first, mut members) = (Vec::new(), 0, 0);
         for (index, frame) in frames.iter().enumerate() {
             members += frame.len();
             if members >= MEMBERS_MAX || index + 1 == frames.len() {
-                parts.push(self.over_some(&input, &frames[first..=index])?);
+                parts.push(self.over_some(&input, &frames[first..=index], numbers)?);
                 (first, members) = (index + 1, 0);
             }
         }
@@ -120,12 +138,16 @@ impl Calls {
         (0..self.plan.calls.len()).map(call).collect()
     }
 
-    fn over_some(&self, input: &Input, frames: &[Range<usize>]) -> Result<Vec<ArrayRef>> {
+    fn over_some(&self, input: &Input, frames: &[Range<usize>], numbers: Option<&[i64]>) -> Result<Vec<ArrayRef>> {
         let mut table = GroupTable::new(&self.plan, 0)?;
         table.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
         let mut slide = vec![false; self.plan.calls.len()];
+        let mut balanced = numbers.map(|numbers| Balanced::new(frames, numbers));
         for (index, accumulator) in table.accumulators.iter_mut().enumerate() {
-            slide[index] = slide_call((&self.plan, index), input, &mut Anew(frames), accumulator)?;
+            slide[index] = match balanced.as_mut().filter(|_| is_rounded(&self.plan.calls[index])) {
+                Some(balanced) => slide_call((&self.plan, index), input, balanced, accumulator)?,
+                None => slide_call((&self.plan, index), input, &mut Anew(frames), accumulator)?,
+            };
         }
         if slide.contains(&false) {
             // All rows of all frames, each for its result; what slides has its results already.
@@ -169,7 +191,7 @@ pub(super) trait Slide {
 }
 
 /// Frames over rows that are all there.
-struct Anew<'a>(&'a [Range<usize>]);
+pub(super) struct Anew<'a>(pub(super) &'a [Range<usize>]);
 
 impl Slide for Anew<'_> {
     fn over<T: queue::Part>(
@@ -200,6 +222,14 @@ impl Slide for Anew<'_> {
             put(slot, &state)?;
         }
         Ok(())
+    }
+}
+
+/// Whether a call adds up floating-point numbers.
+fn is_rounded(call: &Call) -> bool {
+    match call.kind {
+        Kind::Value(Form::Float) => call.fold.function == AggregateFunction::Sum,
+        kind => matches!(kind, Kind::Mean(Form::Float) | Kind::Variance(Form::Float)),
     }
 }
 

@@ -64,6 +64,9 @@ impl Ordered {
         range: KeyRange,
         ttl: &StateTtl,
     ) -> Result<Self> {
+        if matches!(spec.frame, Frame::Between { .. }) {
+            return Err(Error::invalid("results are final over a frame that does not end with its row"));
+        }
         let (width, mut order, mut kept) = (input.fields().len(), spec.order.clone(), SchemaRef::clone(input));
         let mut time_key = None;
         if let (OverMode::EventTime, Some(sort)) = (&spec.mode, order.first_mut())
@@ -216,7 +219,7 @@ impl Ordered {
         let list = &self.sorted.lists[key as usize];
         let emitted = list.rank(list.find(|entry| entry.lead <= until));
         let out_of_reach = match self.frame {
-            Frame::Rows { preceding: None } | Frame::Range { preceding: None } => emitted,
+            Frame::Rows { preceding: None } | Frame::Range { preceding: None } | Frame::Between { .. } => emitted,
             Frame::Rows { preceding: Some(rows) } => {
                 emitted.saturating_sub(usize::try_from(rows).unwrap_or(usize::MAX))
             }

@@ -1,8 +1,8 @@
-//! OVER: aggregates over the rows before each row, each result beside its row.
+//! OVER: aggregates over the rows around each row, each result beside its row.
 //!
 //! - In the order of event time, a row waits until the watermark has reached it; in that of processing time it does not wait.
 //!   Either way its result is final: nothing can come before it any more. A row behind the watermark is counted as late.
-//! - In any other order, and over rows that are updated or deleted, results change: after every batch each row whose result
+//! - In any other order, over frames that do not end with their row, and over rows that are updated or deleted, results change: after every batch each row whose result
 //!   differs is emitted anew ([`updates`]).
 //! - With a time to live, a key goes with its rows and its sums when no row has come for so long, unless some wait for the
 //!   watermark. Frames that reach back a stretch of time forget their rows by themselves.
@@ -10,15 +10,17 @@
 //! - Nearly all aggregates move on with their frames ([`running`]). Arrays, and sums of distinct numbers that are no integers, do not:
 //!   where there is one, frames are read whole.
 
+mod balanced;
+mod compared;
 mod distinct;
 mod fill;
 pub(crate) mod frames;
 mod inserts;
+mod positional;
 mod queue;
+mod reach;
 mod running;
 mod updates;
-
-use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
 use weir_types::graph::{OverMode, OverSpec};
@@ -50,9 +52,7 @@ pub fn build(
     Ok(match &spec.mode {
         OverMode::EventTime | OverMode::ProcessingTime => Box::new(Ordered::new(spec, input, output, range, ttl)?),
         OverMode::Updates { input: changes, update_before } => {
-            let calls = frames::Calls::new(&spec.aggregates, input, &output.fields()[width..])?;
-            let schemas = (input, Arc::clone(&output));
-            Box::new(Updating::new(spec, calls, changes, *update_before, schemas, range)?.with_ttl(ttl)?)
+            Box::new(Updating::new(spec, changes, *update_before, (input, output), range)?.with_ttl(ttl)?)
         }
     })
 }

@@ -355,6 +355,7 @@ mod tests {
                     let within = |other: &&Row| other.key == row.key && (least..=row.time).contains(&other.time);
                     rows.iter().filter(within).collect()
                 }
+                Frame::Between { .. } => panic!("these frames end with their rows"),
             };
             let values: Vec<i64> = frame.iter().filter_map(|row| row.value).collect();
             let (sum, count) = (values.iter().sum::<i64>(), values.len() as i64);

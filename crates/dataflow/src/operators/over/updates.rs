@@ -1,28 +1,30 @@
 //! Results that change: in any order, and over rows that are also updated and deleted.
 //!
-//! All rows are kept. What a batch changes is found by comparing the rows of a key before and after it: results before the
-//! first difference stay, and so do those behind the last one that are out of its frames' reach. The others are computed as
-//! they were and as they are, so that no result needs to be kept; some rows at a time, with room for them in between.
+//! All rows are kept. Results that a batch may have changed are those of the rows around what it has brought or taken out
+//! ([`super::compared`]). They are computed as they were and as they are, so that no result needs to be kept; some rows at a time, with
+//! room for them in between.
 
 use std::ops::Range;
+use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array, make_comparator};
+use arrow::array::{Array, ArrayRef, Float64Array, Int64Array, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::ScalarBuffer;
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{SortOptions, interleave, take};
 use arrow_schema::{ArrowError, SchemaRef};
-use hashbrown::HashMap;
 use weir_state::memory::Memory;
 use weir_state::{Horizon, RestoredRows, Since};
-use weir_types::graph::{Frame, Output, OverSpec, RowChanges};
+use weir_types::graph::{AggregateFunction, AggregateSpec, Output, OverSpec, Positional, RowChanges};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
-use super::frames::{Calls, add_frames};
+use super::compared::{Change, Compared, Side};
+use super::frames::Calls;
+use super::positional::{ntile, share};
+use super::reach::Reach;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::portion::Room;
-use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Changing, Input, Picked, RowPlan, Sorted};
 use crate::operators::ttl::StateTtl;
 
@@ -31,11 +33,14 @@ use crate::operators::ttl::StateTtl;
 pub(super) struct Updating {
     output: SchemaRef,
     range: KeyRange,
-    frame: Frame,
+    reach: Reach,
     update_before: bool,
+    /// Those that aggregate values.
     calls: Calls,
+    /// The others, each with its place among all and its argument.
+    positional: Vec<(usize, Positional, Option<usize>)>,
     sorted: Sorted,
-    changing: Changing<Vec<Entry>>,
+    changing: Changing<()>,
     pending: Option<Pending>,
 }
 
@@ -45,29 +50,11 @@ const MEMBERS_MAX: usize = 1 << 16;
 /// What a batch has changed, while it is being emitted.
 #[derive(Debug, Default)]
 struct Pending {
+    changes: Vec<Change>,
     /// The first of the touched keys that is not compared with what it was.
     next_key: usize,
     compared: Option<Compared>,
     results: Option<Results>,
-}
-
-/// Rows of some keys whose results may have changed.
-#[derive(Debug, Default)]
-struct Compared {
-    before: Side,
-    after: Side,
-    /// By row: its places before and after.
-    rows: Vec<(Option<usize>, Option<usize>)>,
-    /// The first of them whose results are not computed.
-    next: usize,
-}
-
-/// The same rows before the batch, or after it.
-#[derive(Debug, Default)]
-struct Side {
-    rows: Vec<u32>,
-    members: Vec<u32>,
-    frames: Vec<Range<usize>>,
 }
 
 /// What is to be emitted of the results of some rows.
@@ -95,7 +82,6 @@ impl Results {
 impl Updating {
     pub(super) fn new(
         spec: &OverSpec,
-        calls: Calls,
         changes: &RowChanges,
         update_before: bool,
         (input, output): (&SchemaRef, SchemaRef),
@@ -103,7 +89,18 @@ impl Updating {
     ) -> Result<Self> {
         let sorted = Sorted::new(RowPlan::new(&spec.keys, &spec.order, input, true)?);
         let changing = Changing::new(&sorted, changes);
-        Ok(Self { output, range, frame: spec.frame, update_before, calls, sorted, changing, pending: None })
+        let (mut aggregates, mut fields, mut positional): (Vec<AggregateSpec>, _, _) =
+            (Vec::new(), Vec::new(), Vec::new());
+        for (index, (call, field)) in spec.aggregates.iter().zip(&output.fields()[input.fields().len()..]).enumerate() {
+            if let AggregateFunction::Positional(function) = call.function {
+                positional.push((index, function, call.argument));
+            } else {
+                aggregates.push(call.clone());
+                fields.push(Arc::clone(field));
+            }
+        }
+        let (calls, reach) = (Calls::new(&aggregates, input, &fields)?, Reach::of(spec.frame));
+        Ok(Self { output, range, reach, update_before, calls, positional, sorted, changing, pending: None })
     }
 
     /// The same, whose keys have a time to live.
@@ -112,90 +109,26 @@ impl Updating {
         Ok(self)
     }
 
-    /// Which entries of a key may have other results than before.
-    fn affected(&self, before: &[Entry], after: &[Entry]) -> (Range<usize>, Range<usize>) {
-        let mut first = before.iter().zip(after).take_while(|(a, b)| a.row == b.row).count();
-        let longest = before.len().min(after.len()) - first;
-        let same = |index: &usize| before[before.len() - 1 - index].row == after[after.len() - 1 - index].row;
-        let mut last = (0..longest).take_while(same).count();
-        let ends = [(before, before.len() - last), (after, after.len() - last)];
-        match self.frame {
-            Frame::Rows { preceding } => {
-                let reach = preceding.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(usize::MAX);
-                last = last.saturating_sub(reach);
-            }
-            Frame::Range { preceding } => {
-                // Rows that are equal to one that has changed share its fate, whichever comes first.
-                let nothing = Input::default();
-                let changed = ends.iter().filter_map(|(side, end)| side[first.min(*end)..*end].first());
-                let changed: Vec<Entry> = changed.copied().collect();
-                while first > 0
-                    && changed.iter().any(|entry| self.sorted.compare(&nothing, before[first - 1], *entry).is_eq())
-                {
-                    first -= 1;
-                }
-                let greatest = ends.iter().filter_map(|(side, end)| side[..*end].last()).map(|entry| entry.lead).max();
-                let reach = greatest.unwrap_or(0).saturating_add(preceding.unwrap_or(u64::MAX));
-                last = after[after.len() - last..].iter().rev().take_while(|entry| entry.lead > reach).count();
-            }
-        }
-        (first..before.len() - last, first..after.len() - last)
-    }
-
-    fn add_side(&self, entries: &[Entry], affected: Range<usize>, side: &mut Side) {
-        if affected.is_empty() {
-            return;
-        }
-        let (first, end) = match self.frame {
-            Frame::Rows { preceding } => {
-                let reach = preceding.and_then(|rows| usize::try_from(rows).ok()).unwrap_or(usize::MAX);
-                (affected.start.saturating_sub(reach), affected.end)
-            }
-            Frame::Range { preceding } => {
-                let least = entries[affected.start].lead.saturating_sub(preceding.unwrap_or(u64::MAX));
-                (entries.partition_point(|entry| entry.lead < least), entries.len())
-            }
-        };
-        let (entries, affected) = (&entries[first..end], affected.start - first..affected.end - first);
-        let nothing = Input::default();
-        let equal = |a, b| self.sorted.compare(&nothing, a, b).is_eq();
-        let base = side.members.len();
-        side.rows.extend(entries[affected.clone()].iter().map(|entry| entry.row));
-        add_frames(self.frame, entries, affected, base, equal, &mut side.frames);
-        side.members.extend(entries.iter().map(|entry| entry.row));
-    }
-
     /// Compares the rows of some more keys with those before the batch; none: there are no more keys.
-    fn compare(&self, next_key: &mut usize) -> Option<Compared> {
+    fn compare(&self, changes: &[Change], next_key: &mut usize) -> Option<Compared> {
         let mut compared = Compared::default();
-        let Compared { before, after, rows, .. } = &mut compared;
-        while before.members.len() + after.members.len() < MEMBERS_MAX
-            && let Some((key, old)) = self.changing.touched_at(*next_key)
+        while compared.before.members.len() + compared.after.members.len() < MEMBERS_MAX
+            && let Some((key, ())) = self.changing.touched_at(*next_key)
         {
             *next_key += 1;
-            let new: Vec<Entry> = self.sorted.lists[*key as usize].iter().collect();
-            let (was, is) = self.affected(old, &new);
-            self.add_side(old, was, before);
-            self.add_side(&new, is, after);
+            let changes = &changes[changes.partition_point(|change| change.key < *key)..];
+            compared.add(&self.sorted, self.reach, &changes[..changes.partition_point(|change| change.key == *key)]);
         }
-        let places: HashMap<u32, usize> = before.rows.iter().copied().zip(0..).collect();
-        let mut there = vec![false; before.rows.len()];
-        for (index, row) in after.rows.iter().enumerate() {
-            let place = places.get(row).copied();
-            place.into_iter().for_each(|place| there[place] = true);
-            rows.push((place, Some(index)));
-        }
-        // What has gone comes first.
-        let gone = (0..there.len()).filter(|&place| !there[place]).map(|place| (Some(place), None));
-        drop(rows.splice(0..0, gone));
-        (!rows.is_empty()).then_some(compared)
+        compared.pair_off();
+        (!compared.rows.is_empty()).then_some(compared)
     }
 
     /// The results of some more rows: of as many as they fit in memory.
     fn next_results(&self, compared: &mut Compared) -> Result<Results> {
         let Compared { before, after, rows, next } = compared;
         let (before, after) = (&*before, &*after);
-        let (wide, lists) = (self.calls.are_wide(), self.calls.make_lists());
+        let picks = self.positional.iter().any(|(_, _, argument)| argument.is_some());
+        let (wide, lists) = (self.calls.are_wide() || picks, self.calls.make_lists());
         let row_bytes = if wide { self.sorted.rows.mean_row_bytes() } else { 0 };
         let bytes = |side: &Side, place: Option<usize>| {
             let values = |place: usize| if lists { side.frames[place].len() } else { 1 };
@@ -215,7 +148,7 @@ impl Updating {
         let stay: Vec<(usize, usize)> = places.iter().filter_map(|(old, new)| old.zip(*new)).collect();
         let mut differs = differing(&results.before, &results.after, &stay)?.into_iter();
         for (row, places) in some.iter().zip(places) {
-            let slots = (row.0.map(|place| before.rows[place]), row.1.map(|place| after.rows[place]));
+            let slots = (row.0.map(|place| before.row(place)), row.1.map(|place| after.row(place)));
             match (slots, places) {
                 ((Some(row), None), (Some(old), _)) => results.push(RowOp::Delete, row, (0, old)),
                 ((None, Some(row)), (_, Some(new))) => results.push(RowOp::Insert, row, (1, new)),
@@ -233,12 +166,75 @@ impl Updating {
 
     /// The results of rows in these places.
     fn results(&self, side: &Side, places: impl Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
-        let mut frames: Vec<Range<usize>> = places.map(|place| side.frames[place].clone()).collect();
+        let places: Vec<usize> = places.collect();
+        let mut results = self.aggregated(side, &places)?;
+        for &(index, function, argument) in &self.positional {
+            results.insert(index, self.by_position(side, &places, function, argument)?);
+        }
+        Ok(results)
+    }
+
+    fn aggregated(&self, side: &Side, places: &[usize]) -> Result<Vec<ArrayRef>> {
+        // Neighbours often have the same frame.
+        let (mut frames, mut of_place): (Vec<Range<usize>>, _) = (Vec::new(), Vec::with_capacity(places.len()));
+        for frame in places.iter().map(|place| &side.frames[*place]) {
+            if frames.last() != Some(frame) {
+                frames.push(frame.clone());
+            }
+            of_place.push(frames.len() as u32 - 1);
+        }
         let first = frames.iter().map(|frame| frame.start).min().unwrap_or(0);
         let end = frames.iter().map(|frame| frame.end).max().unwrap_or(0);
         frames.iter_mut().for_each(|frame| *frame = frame.start - first..frame.end - first);
-        let columns = self.columns(&side.members[first..end], &mut self.calls.columns.iter().copied())?;
-        self.calls.over(&columns, end - first, &frames)
+        let rows: Vec<u32> = side.members[first..end].iter().map(|member| member.row).collect();
+        let columns = self.columns(&rows, &mut self.calls.columns.iter().copied())?;
+        // From the first row on, terms are added one after the other anyway.
+        let numbers = (self.calls.are_rounded() && !self.reach.begins_with_first())
+            .then(|| rows.iter().map(|row| self.sorted.rows.number(*row)).collect::<Vec<_>>());
+        let results = self.calls.over_numbered(&columns, rows.len(), &frames, numbers.as_deref())?;
+        if frames.len() == places.len() {
+            return Ok(results);
+        }
+        let of_place = UInt32Array::from(of_place);
+        results.iter().map(|results| take(results, &of_place, None).map_err(|error| failed(&error))).collect()
+    }
+
+    fn by_position(
+        &self,
+        side: &Side,
+        places: &[usize],
+        function: Positional,
+        argument: Option<usize>,
+    ) -> Result<ArrayRef> {
+        // Each row's frame, and its rank in it where the frame has all rows.
+        let framed = places.iter().map(|&place| {
+            let frame = &side.frames[place];
+            (&side.members[frame.clone()], side.own[place].saturating_sub(frame.start))
+        });
+        Ok(match function {
+            Positional::Ntile(parts) => {
+                Arc::new(Int64Array::from_iter_values(framed.map(|(all, rank)| ntile(rank, all.len(), parts.get()))))
+            }
+            Positional::PercentRank | Positional::CumeDist => {
+                Arc::new(Float64Array::from_iter_values(framed.map(|(all, rank)| {
+                    let peers = Reach::PEERS.around(&self.sorted, (all[rank], rank), all.len(), |_, is_before| {
+                        all.partition_point(|entry| is_before(*entry))
+                    });
+                    share(function, &peers, all.len())
+                })))
+            }
+            Positional::NthValue(number) => {
+                let (nth, mut rows) = (usize::try_from(number.get() - 1).unwrap_or(usize::MAX), Vec::new());
+                let picks = framed.map(|(frame, _)| {
+                    rows.push(frame.get(nth)?.row);
+                    Some(rows.len() as u32 - 1)
+                });
+                let picks: UInt32Array = picks.collect();
+                let values = self.columns(&rows, &mut argument.into_iter())?.pop();
+                let values = values.ok_or_else(|| Error::invalid("NTH_VALUE needs an argument"))?;
+                take(&values, &picks, None).map_err(|error| failed(&error))?
+            }
+        })
     }
 
     fn columns(&self, rows: &[u32], columns: &mut dyn Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
@@ -255,7 +251,7 @@ impl Updating {
             }
             match pending.compared.as_mut().filter(|compared| compared.next < compared.rows.len()) {
                 Some(compared) => pending.results = Some(self.next_results(compared)?),
-                None => match self.compare(&mut pending.next_key) {
+                None => match self.compare(&pending.changes, &mut pending.next_key) {
                     Some(compared) => pending.compared = Some(compared),
                     None => return Ok(false),
                 },
@@ -331,9 +327,9 @@ impl Operator for Updating {
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.forget_old()? == Progress::More {}
-        let entries = |sorted: &Sorted, key: u32| sorted.lists[key as usize].iter().collect::<Vec<_>>();
-        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), entries)?;
-        self.pending = Some(Pending::default());
+        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| ())?;
+        let changes = Change::all(&self.sorted, self.changing.came_and_gone());
+        self.pending = Some(Pending { changes, ..Pending::default() });
         self.resume(out)
     }
 

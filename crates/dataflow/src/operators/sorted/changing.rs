@@ -19,6 +19,8 @@ pub(crate) struct Changing<T> {
     /// A row takes the place of the one with the same identity.
     upserts: bool,
     touched: Touched<T>,
+    /// Rows that the batch has brought.
+    came: Vec<u32>,
     /// Rows that the batch has taken out. They are there until it is swept.
     gone: Vec<u32>,
     /// Rows of the batch that take back what is not there, of keys without any row.
@@ -33,7 +35,7 @@ impl<T> Changing<T> {
             RowChanges::Upserts(columns) => Some(Identity::new(&sorted.plan, Some(columns))),
         };
         let upserts = matches!(changes, RowChanges::Upserts(_));
-        Self { identity, upserts, touched: Touched::default(), gone: Vec::new(), strays: Vec::new() }
+        Self { identity, upserts, touched: Touched::default(), came: Vec::new(), gone: Vec::new(), strays: Vec::new() }
     }
 
     /// Applies the changes of a batch, one after the other. A row that is taken back and is not there is passed over, as in
@@ -57,6 +59,7 @@ impl<T> Changing<T> {
         sorted.locate(input, &added, &mut keys)?;
         self.touched.begin(sorted.keys.slots());
         self.strays.clear();
+        self.came.clear();
         let mut keys = keys.into_iter();
         for row in 0..input.rows {
             let adds = adds(row);
@@ -75,6 +78,7 @@ impl<T> Changing<T> {
                 if let Some(identity) = &mut self.identity {
                     identity.add(&sorted.rows, &input.values, kept, row);
                 }
+                self.came.push(kept);
                 let entry = Entry { lead: input.leads[row], row: kept };
                 let spot = sorted.place(input, key, entry);
                 sorted.lists[key as usize].insert(spot, entry);
@@ -108,6 +112,11 @@ impl<T> Changing<T> {
     /// One of these, by its place among them.
     pub(crate) fn touched_at(&self, place: usize) -> Option<&(u32, T)> {
         self.touched.get(place)
+    }
+
+    /// The rows that the batch has brought, and those that it has taken out; some may be among both.
+    pub(crate) fn came_and_gone(&self) -> [&[u32]; 2] {
+        [&self.came, &self.gone]
     }
 
     /// Rows of the batch that take back what is not there, while their key had no row at all.

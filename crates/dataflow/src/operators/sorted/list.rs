@@ -4,6 +4,7 @@
 //! moving the entries of one of them.
 
 use std::mem;
+use std::ops::Range;
 
 /// A run that is longer than this is cut in two.
 const RUN_MAX: usize = 512;
@@ -102,6 +103,16 @@ impl List {
         (0..spot.run).map(|run| self.run(run).len()).sum::<usize>() + spot.at
     }
 
+    /// The same entries, of which many are to be found by their ranks.
+    pub(crate) fn ranked(&self) -> Ranked<'_> {
+        let mut rank = 0;
+        let ends = (0..self.rest.len()).map(|run| {
+            rank += self.run(run).len();
+            rank
+        });
+        Ranked { list: self, starts: ends.collect() }
+    }
+
     /// The place behind so many entries.
     pub(crate) fn spot(&self, mut rank: usize) -> Spot {
         let mut run = 0;
@@ -188,6 +199,31 @@ impl List {
     }
 }
 
+/// A list that knows where its runs begin.
+pub(crate) struct Ranked<'a> {
+    list: &'a List,
+    /// The ranks of the first entries of all runs but the first.
+    starts: Vec<usize>,
+}
+
+impl Ranked<'_> {
+    /// The rank of what [`List::find`] finds.
+    pub(crate) fn find(&self, before: impl FnMut(Entry) -> bool) -> usize {
+        let Spot { run, at } = self.list.find(before);
+        self.start(run) + at
+    }
+
+    /// The entries of these ranks.
+    pub(crate) fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = Entry> + '_ {
+        let run = self.starts.partition_point(|start| *start <= ranks.start);
+        self.list.iter_from(Spot { run, at: ranks.start - self.start(run) }).take(ranks.len())
+    }
+
+    fn start(&self, run: usize) -> usize {
+        run.checked_sub(1).map_or(0, |before| self.starts[before])
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -221,6 +257,12 @@ mod tests {
             prop_assert!(list.iter().eq(model.iter().copied()));
             let half = model.len() / 2;
             prop_assert!(list.iter_from(list.spot(half)).eq(model[half..].iter().copied()));
+            let ranked = list.ranked();
+            for lead in [0, 700, 1500, 2999] {
+                let rank = ranked.find(|entry| entry.lead <= lead);
+                prop_assert_eq!(rank, model.partition_point(|entry| entry.lead <= lead));
+                prop_assert!(ranked.range(rank / 2..rank).eq(model[rank / 2..rank].iter().copied()));
+            }
         }
     }
 }

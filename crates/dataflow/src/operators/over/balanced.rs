@@ -1,0 +1,97 @@
+//! Sums of floating-point numbers over frames whose results are taken back.
+//!
+//! Such a sum depends on how its terms are bracketed, and what is taken back is computed anew: it must be the same to the last bit,
+//! whichever other frames are computed beside it. So the brackets follow from the frame's own rows alone. They are those of a treap whose
+//! priorities are hashes of the rows' numbers: of any stretch of rows, that is a part of the treap of all.
+
+use std::ops::Range;
+
+use weir_types::Result;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::frames::{Anew, Slide};
+use super::queue::{FrameState, Part, join};
+
+/// Frames over rows that have these numbers.
+pub(super) struct Balanced<'a> {
+    frames: &'a [Range<usize>],
+    root: Option<usize>,
+    /// By row: those below it, to its left and to its right.
+    children: Vec<[Option<usize>; 2]>,
+    /// All rows, each behind those below it.
+    upwards: Vec<usize>,
+}
+
+impl<'a> Balanced<'a> {
+    pub(super) fn new(frames: &'a [Range<usize>], numbers: &[i64]) -> Self {
+        let priority = |row: usize| xxh3_64(&numbers[row].to_le_bytes());
+        let (mut children, mut upwards) = (vec![[None; 2]; numbers.len()], Vec::with_capacity(numbers.len()));
+        // The rows on the way from the root to the last one.
+        let mut spine: Vec<usize> = Vec::new();
+        for row in 0..numbers.len() {
+            while let Some(lower) = spine.pop_if(|last| priority(*last) < priority(row)) {
+                children[row][0] = Some(lower);
+                upwards.push(lower);
+            }
+            if let Some(&parent) = spine.last() {
+                children[parent][1] = Some(row);
+            }
+            spine.push(row);
+        }
+        upwards.extend(spine.iter().rev());
+        Self { frames, root: spine.first().copied(), children, upwards }
+    }
+}
+
+/// What the rows below each row come to, with it.
+struct Totals<'a, T, V, C> {
+    children: &'a [[Option<usize>; 2]],
+    totals: Vec<Option<T>>,
+    value: V,
+    combine: C,
+}
+
+impl<T: Part, V: Fn(usize) -> Option<T>, C: Fn(T, T) -> T> Totals<'_, T, V, C> {
+    fn joined(&self, left: Option<T>, row: usize, right: Option<T>) -> Option<T> {
+        join(join(left, (self.value)(row), &self.combine), right, &self.combine)
+    }
+
+    /// Those of them that are from `start` on and before `end`; none: there is no such limit among them.
+    fn within(&self, row: Option<usize>, start: Option<usize>, end: Option<usize>) -> Option<T> {
+        let (row, [left, right]) = (row?, self.children[row?]);
+        match (start, end) {
+            (None, None) => self.totals[row].clone(),
+            (Some(first), _) if row < first => self.within(right, start, end),
+            (_, Some(behind)) if row >= behind => self.within(left, start, end),
+            _ => self.joined(self.within(left, start, None), row, self.within(right, None, end)),
+        }
+    }
+}
+
+impl Slide for Balanced<'_> {
+    fn over<T: Part>(
+        &mut self,
+        value: impl Fn(usize) -> Option<T>,
+        combine: impl Fn(T, T) -> T,
+        mut put: impl FnMut(u32, Option<T>),
+    ) -> Result<()> {
+        let mut all = Totals { children: &self.children, totals: vec![None; self.children.len()], value, combine };
+        for &row in &self.upwards {
+            let [left, right] = self.children[row].map(|child| all.within(child, None, None));
+            all.totals[row] = all.joined(left, row, right);
+        }
+        for (slot, frame) in (0..).zip(self.frames) {
+            put(slot, all.within(self.root, Some(frame.start), Some(frame.end)));
+        }
+        Ok(())
+    }
+
+    fn moving<S: FrameState>(
+        &mut self,
+        add: impl Fn(&mut S, usize),
+        remove: impl Fn(&mut S, usize),
+        put: impl FnMut(u32, &S) -> Result<()>,
+    ) -> Result<()> {
+        Anew(self.frames).moving(add, remove, put)
+    }
+}

@@ -1,0 +1,126 @@
+//! The rows around those that a batch has brought or taken out, as they were and as they are. No others are read.
+
+use std::ops::Range;
+
+use hashbrown::HashMap;
+
+use super::reach::Reach;
+use crate::operators::sorted::list::Entry;
+use crate::operators::sorted::{Input, Sorted};
+
+/// A row that was not there before a batch, or is not there after it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    pub(super) key: u32,
+    entry: Entry,
+    came: bool,
+}
+
+impl Change {
+    /// Those of a batch, by key and in the order of the rows.
+    pub(super) fn all(sorted: &Sorted, [came, gone]: [&[u32]; 2]) -> Vec<Self> {
+        let change = |row: u32, came| {
+            let entry = Entry { lead: sorted.plan.order.lead(sorted.rows.get(row)), row };
+            Self { key: sorted.rows.owner(row), entry, came }
+        };
+        let all = came.iter().map(|row| change(*row, true)).chain(gone.iter().map(|row| change(*row, false)));
+        let (mut all, nothing): (Vec<Self>, _) = (all.collect(), Input::default());
+        all.sort_unstable_by(|a, b| {
+            a.key.cmp(&b.key).then_with(|| sorted.compare_with_age(&nothing, a.entry, b.entry))
+        });
+        // What has come and gone again is there twice.
+        all.chunk_by(|a, b| a.entry.row == b.entry.row).filter(|same| same.len() == 1).map(|same| same[0]).collect()
+    }
+}
+
+/// Rows of some keys whose results may have changed.
+#[derive(Debug, Default)]
+pub(super) struct Compared {
+    pub(super) before: Side,
+    pub(super) after: Side,
+    /// By row: its places before and after.
+    pub(super) rows: Vec<(Option<usize>, Option<usize>)>,
+    /// The first of them whose results are not computed.
+    pub(super) next: usize,
+}
+
+/// The same rows before the batch, or after it.
+#[derive(Debug, Default)]
+pub(super) struct Side {
+    /// The rows, and those that their frames reach.
+    pub(super) members: Vec<Entry>,
+    /// By place of a row: where it is among the members, …
+    pub(super) own: Vec<usize>,
+    /// … and where its frame is.
+    pub(super) frames: Vec<Range<usize>>,
+}
+
+impl Side {
+    /// The slot of the row in a place.
+    pub(super) fn row(&self, place: usize) -> u32 {
+        self.members[self.own[place]].row
+    }
+
+    /// Gives frames to the members from `base` on, but for so many at the start and at the end.
+    fn add_frames(&mut self, sorted: &Sorted, reach: Reach, base: usize, margins: (usize, usize)) {
+        let wanted = margins.0..self.members.len() - base - margins.1;
+        self.own.extend(base + wanted.start..base + wanted.end);
+        let frames = reach.each(sorted, &self.members[base..], wanted);
+        self.frames.extend(frames.map(|frame| base + frame.start..base + frame.end));
+    }
+}
+
+/// Changes that are so close to each other that their rows are read together. Ranks are those after the batch.
+struct Cluster {
+    read: Range<usize>,
+    affected: Range<usize>,
+    /// Each with the rank that it has, or would have.
+    changes: Vec<(usize, Change)>,
+}
+
+impl Compared {
+    /// Adds the rows that the changes of one key bear on.
+    pub(super) fn add(&mut self, sorted: &Sorted, reach: Reach, changes: &[Change]) {
+        let Some(first) = changes.first() else { return };
+        let (list, nothing) = (&sorted.lists[first.key as usize], Input::default());
+        let (len, list) = (list.len(), list.ranked());
+        let mut clusters: Vec<Cluster> = Vec::new();
+        for &change in changes {
+            let rank = list.find(|other| sorted.compare_with_age(&nothing, other, change.entry).is_lt());
+            let around = |reach: Reach| reach.around(sorted, (change.entry, rank), len, |_, before| list.find(before));
+            let (read, affected) = (around(reach.read()), around(reach.affected()));
+            match clusters.last_mut().filter(|last| read.start <= last.read.end) {
+                Some(last) => {
+                    (last.read.end, last.affected.end) = (read.end, affected.end);
+                    last.changes.push((rank, change));
+                }
+                None => clusters.push(Cluster { read, affected, changes: vec![(rank, change)] }),
+            }
+        }
+        let Self { before, after, .. } = self;
+        for Cluster { read, affected, changes } in clusters {
+            let bases = (before.members.len(), after.members.len());
+            after.members.extend(list.range(read.clone()));
+            let (now, mut next) = (&after.members[bases.1..], 0);
+            for (rank, Change { entry, came, .. }) in changes {
+                before.members.extend_from_slice(&now[next..rank - read.start]);
+                before.members.extend((!came).then_some(entry));
+                next = rank - read.start + usize::from(came);
+            }
+            before.members.extend_from_slice(&now[next..]);
+            let margins = (affected.start - read.start, read.end - affected.end);
+            before.add_frames(sorted, reach, bases.0, margins);
+            after.add_frames(sorted, reach, bases.1, margins);
+        }
+    }
+
+    /// Finds each row on both sides, once all keys are added. What has gone comes first.
+    pub(super) fn pair_off(&mut self) {
+        let Self { before, after, rows, .. } = self;
+        let mut places: HashMap<u32, usize> = (0..before.own.len()).map(|place| (before.row(place), place)).collect();
+        let there: Vec<_> = (0..after.own.len()).map(|place| (places.remove(&after.row(place)), Some(place))).collect();
+        rows.extend(places.into_values().map(|place| (Some(place), None)));
+        rows.sort_unstable();
+        rows.extend(there);
+    }
+}

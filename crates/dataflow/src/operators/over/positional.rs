@@ -1,0 +1,37 @@
+//! Window functions that go by where a row is among the others, not by what their values come to.
+
+use std::ops::Range;
+
+use weir_types::graph::Positional;
+
+/// In which of so many parts the row of this rank is, from 1. Where they cannot be equal, the first ones have a row more.
+pub(super) fn ntile(rank: usize, rows: usize, parts: u64) -> i64 {
+    let parts = usize::try_from(parts).unwrap_or(usize::MAX);
+    let (size, longer) = (rows / parts, rows % parts);
+    let part = match rank.checked_sub(longer * (size + 1)) {
+        None => rank / (size + 1),
+        Some(rest) => longer + rest / size.max(1),
+    };
+    part as i64 + 1
+}
+
+/// PERCENT_RANK or CUME_DIST of rows that have these ranks together.
+pub(super) fn share(function: Positional, peers: &Range<usize>, rows: usize) -> f64 {
+    match function {
+        Positional::PercentRank => peers.start as f64 / (rows.max(2) - 1) as f64,
+        _ => peers.end as f64 / rows as f64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_parts_have_the_rows_that_are_left_over() {
+        let parts = |rows, parts| (0..rows).map(|rank| ntile(rank, rows, parts)).collect::<Vec<_>>();
+        assert_eq!(parts(7, 3), [1, 1, 1, 2, 2, 3, 3]);
+        assert_eq!(parts(4, 2), [1, 1, 2, 2]);
+        assert_eq!(parts(3, u64::MAX), [1, 2, 3]);
+    }
+}

@@ -1,0 +1,203 @@
+//! Frames that reach to either side of their row, and functions that go by the places of rows, over rows that come and go.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+
+use arrow::datatypes::{DataType, Field};
+use proptest::prelude::*;
+use weir_dataflow::element::RowOp;
+use weir_dataflow::over::build;
+use weir_dataflow::ttl::StateTtl;
+use weir_types::graph::{
+    AggregateFunction, AggregateSpec, Frame, OverMode, OverSpec, Positional, RowChanges, SortColumn,
+};
+
+use super::harness::{
+    Event, FLOAT, Folded, ID, KEY, Live, PRICE, Row, Subtasks, TEXT, TIME, WIDTH, compare, events, input_schema,
+    orders, output_schema, sort, text_of,
+};
+
+/// A function, its argument, and the type of its result.
+type Call = (AggregateFunction, Option<usize>, DataType);
+
+const SECOND: NonZeroU64 = NonZeroU64::new(2).unwrap();
+const THIRDS: NonZeroU64 = NonZeroU64::new(3).unwrap();
+
+const CALLS: [Call; 7] = [
+    (AggregateFunction::Count, None, DataType::Int64),
+    (AggregateFunction::Positional(Positional::NthValue(SECOND)), Some(TEXT), DataType::Utf8),
+    (AggregateFunction::Sum, Some(FLOAT), DataType::Float64),
+    (AggregateFunction::LastValue, Some(PRICE), DataType::Int64),
+    (AggregateFunction::Positional(Positional::Ntile(THIRDS)), None, DataType::Int64),
+    (AggregateFunction::Positional(Positional::PercentRank), None, DataType::Float64),
+    (AggregateFunction::Positional(Positional::CumeDist), None, DataType::Float64),
+];
+/// So many of them take any frame.
+const FRAMED: usize = 4;
+
+fn subtasks(calls: &[Call], order: &[SortColumn], frame: Frame) -> (Subtasks, Folded) {
+    let call = |(function, argument, _): &Call| AggregateSpec {
+        function: *function,
+        argument: *argument,
+        distinct: false,
+        filter: None,
+    };
+    let mode = OverMode::Updates { input: RowChanges::Retracts, update_before: true };
+    let spec =
+        OverSpec { keys: vec![KEY], order: order.to_vec(), frame, aggregates: calls.iter().map(call).collect(), mode };
+    let output =
+        output_schema((0..).zip(calls).map(|(index, call)| Field::new(format!("r{index}"), call.2.clone(), true)));
+    let make = move |range| build(&spec, &input_schema(), output.clone(), range, &StateTtl::default()).unwrap();
+    (Subtasks::new(make, &[KEY], 2), Folded { update_before: true, upsert_key: Some(vec![ID]), ..Folded::default() })
+}
+
+/// How far one row is behind another, as a frame measures it.
+fn offset(by_rows: bool, order: &[SortColumn], rows: &[&Row], [from, to]: [usize; 2]) -> i128 {
+    let (side, sort) = (compare(order, rows[to], rows[from]) as i128, order[0]);
+    let value = |row: &Row| if sort.column == PRICE { row.price } else { Some(row.time) };
+    match (value(rows[from]), value(rows[to])) {
+        _ if by_rows => to as i128 - from as i128,
+        (Some(from), Some(to)) if order.len() == 1 && [PRICE, TIME].contains(&sort.column) => {
+            side * i128::from(from.abs_diff(to))
+        }
+        _ => side * i128::MAX,
+    }
+}
+
+/// The results of one row among those of its key, which are in order.
+fn results(order: &[SortColumn], frame: Frame, rows: &[&Row], own: usize) -> Vec<String> {
+    let Frame::Between { rows: by_rows, start, end } = frame else { panic!("{frame:?}") };
+    let is_null = !by_rows && order[0].column == PRICE && rows[own].price.is_none();
+    let edge = |edge: i64| if is_null { 0 } else { i128::from(edge) };
+    let within = |other: &usize| {
+        let offset = offset(by_rows, order, rows, [own, *other]);
+        start.is_none_or(|start| offset >= edge(start)) && end.is_none_or(|end| offset <= edge(end))
+    };
+    let framed: Vec<&Row> = (0..rows.len()).filter(within).map(|other| rows[other]).collect();
+    let text = |value: Option<String>| value.unwrap_or_else(|| "NULL".to_owned());
+    let before = rows.iter().filter(|other| compare(order, other, rows[own]).is_lt()).count();
+    let until = rows.iter().filter(|other| compare(order, other, rows[own]).is_le()).count();
+    // Dealt out in turn, and then put in order.
+    let mut parts: Vec<usize> = (0..rows.len()).map(|row| row % 3 + 1).collect();
+    parts.sort_unstable();
+    vec![
+        framed.len().to_string(),
+        text(framed.get(1).and_then(|row| row.text.clone())),
+        text(framed.iter().map(|row| row.float).reduce(|a, b| a + b).map(|sum| format!("{sum:?}"))),
+        text(framed.iter().rev().find_map(|row| row.price).map(|price| price.to_string())),
+        parts[own].to_string(),
+        format!("{:?}", if before == 0 { 0.0 } else { before as f64 / (rows.len() - 1) as f64 }),
+        format!("{:?}", until as f64 / rows.len() as f64),
+    ]
+}
+
+fn follow(calls: &[Call], order: &[SortColumn], frame: Frame, events: &[Event]) {
+    let ((mut subtasks, mut folded), mut live) = (subtasks(calls, order, frame), Live::default());
+    for event in events {
+        match event {
+            Event::Batch(rows, dice) => {
+                let (before, changes) = (folded.by_key.clone(), live.apply(rows, dice, true, true));
+                if changes.is_empty() {
+                    continue;
+                }
+                subtasks.process(&changes, &mut folded);
+                for (_, row) in folded.emitted.iter().filter(|(op, _)| *op == RowOp::UpdateAfter as u8) {
+                    assert_ne!(before.get(&row[..1]), Some(row), "it is as it was");
+                }
+            }
+            Event::Watermark(_) => {}
+            Event::Checkpoint(completes) => subtasks.checkpoint(*completes),
+            Event::Restore(p, incremental) => subtasks = subtasks.rescale(*p, *incremental),
+        }
+    }
+    let mut expected = BTreeMap::new();
+    for mut rows in live.by_key().into_values() {
+        rows.sort_by(|a, b| compare(order, a, b));
+        for own in 0..rows.len() {
+            let results = results(order, frame, &rows, own).into_iter().take(calls.len());
+            expected.insert(text_of(rows[own]).into_iter().chain(results).collect::<Vec<_>>(), 1);
+        }
+    }
+    assert_eq!(folded.rows, expected);
+}
+
+fn edge() -> impl Strategy<Value = Option<i64>> {
+    prop::option::weighted(0.8, -3i64..4)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+
+    #[test]
+    fn frames_of_rows_may_begin_and_end_anywhere(start in edge(), end in edge(), order in orders(), events in events()) {
+        follow(&CALLS[..FRAMED], &order, Frame::Between { rows: true, start, end }, &events);
+    }
+
+    #[test]
+    fn ranges_may_begin_and_end_anywhere(
+        start in edge(), end in edge(), by_price: bool, descending: bool, nulls_first: bool, events in events(),
+    ) {
+        let order = SortColumn { column: if by_price { PRICE } else { TIME }, descending, nulls_first };
+        follow(&CALLS[..FRAMED], &[order], Frame::Between { rows: false, start, end }, &events);
+    }
+
+    #[test]
+    fn rows_that_are_equal_in_any_order_share_a_range(end in prop::option::of(Just(0)), order in orders(), events in events()) {
+        follow(&CALLS[..FRAMED], &order, Frame::Between { rows: false, start: Some(0), end }, &events);
+    }
+
+    #[test]
+    fn tiles_and_shares_follow_the_rows_of_their_key(order in orders(), events in events()) {
+        follow(&CALLS, &order, Frame::WHOLE, &events);
+    }
+}
+
+fn at(time: i64) -> Row {
+    Row {
+        id: 0,
+        key: None,
+        price: None,
+        text: Some(time.to_string()),
+        time,
+        float: 1.0 / (time + 1) as f64,
+        flag: true,
+    }
+}
+
+#[test]
+fn sums_that_are_rounded_are_taken_back_as_they_were_emitted() {
+    let calls = [AggregateFunction::Sum, AggregateFunction::Avg, AggregateFunction::VarPop];
+    let calls = calls.map(|function| (function, Some(FLOAT), DataType::Float64));
+    let ahead = |end| Frame::Between { rows: true, start: Some(0), end };
+    for frame in [Frame::Rows { preceding: Some(7) }, Frame::Rows { preceding: None }, ahead(Some(7)), ahead(None)] {
+        let ((mut subtasks, mut folded), mut live) = (subtasks(&calls, &[sort(TIME, false)], frame), Live::default());
+        subtasks.process(&live.apply(&(0..40).map(at).collect::<Vec<_>>(), &[], true, true), &mut folded);
+        subtasks = subtasks.rescale(1, false);
+        for dice in 0..40 {
+            subtasks.process(&live.apply(&[], &[dice * 5], true, true), &mut folded);
+        }
+        assert_eq!(folded.rows, BTreeMap::new(), "{frame:?}");
+    }
+}
+
+#[test]
+fn a_row_that_comes_among_thousands_changes_the_results_that_it_bears_on() {
+    let next = (AggregateFunction::Positional(Positional::NthValue(NonZeroU64::MIN)), Some(TEXT), DataType::Utf8);
+    let lead = Frame::Between { rows: true, start: Some(1), end: Some(1) };
+    // The row before it gets another value; of the thirds, the last rows of two move on.
+    for (call, frame, expected) in [
+        (next, lead, vec![("1200", "1202"), ("1200", "1201"), ("1201", "1202")]),
+        (
+            CALLS[4].clone(),
+            Frame::WHOLE,
+            vec![("1201", "1"), ("1998", "1"), ("1998", "2"), ("3998", "2"), ("3998", "3")],
+        ),
+    ] {
+        let ((mut subtasks, mut folded), mut live) = (subtasks(&[call], &[sort(TIME, false)], frame), Live::default());
+        let rows: Vec<Row> = (0..2_999).map(|row| at(2 * row)).collect();
+        subtasks.process(&live.apply(&rows, &[], true, true), &mut folded);
+        subtasks.process(&live.apply(&[at(1_201)], &[], true, true), &mut folded);
+        let emitted = folded.emitted.iter().map(|(_, row)| (row[TEXT].as_str(), row[WIDTH].as_str()));
+        assert_eq!(emitted.collect::<Vec<_>>(), expected);
+    }
+}
