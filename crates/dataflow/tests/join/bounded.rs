@@ -303,6 +303,46 @@ fn a_late_row_is_taken_back_with_the_version_that_it_was_joined_with() {
 }
 
 #[test]
+fn a_row_is_taken_back_without_a_version_that_came_too_late_for_it() {
+    let bounds = TimeBounds::Version { times: [3, 3] };
+    // The version is late in its own partition, or that was idle; the job is restored from a checkpoint, a savepoint, or not at all.
+    for (passed, restore) in [(Some(20), Some(true)), (Some(20), Some(false)), (None, None), (None, Some(true))] {
+        let spec = spec(JoinKind::Left, [true, false], None, Some(bounds));
+        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        subtasks.process(1, &inserts(&[at(1, 5)]), &mut folded);
+        subtasks.process(0, &inserts(&[at(1, 15), at(1, 25)]), &mut folded);
+        subtasks.advance(20, &mut folded);
+        subtasks.checkpoint(true);
+        folded.passed = passed;
+        subtasks.process(1, &inserts(&[at(1, 10)]), &mut folded);
+        folded.passed = None;
+        if let Some(incremental) = restore {
+            subtasks = subtasks.rescale(2, incremental).rescale(1, incremental);
+        }
+        subtasks.advance(30, &mut folded);
+        subtasks.process(0, &[(RowOp::Delete, at(1, 15))], &mut folded);
+        assert!(folded.rows.keys().eq([&[text_of(Some(&at(1, 25))), text_of(Some(&at(1, 10)))].concat()]));
+    }
+}
+
+#[test]
+fn a_late_row_that_waits_is_judged_after_a_restore_as_before_it() {
+    let joined = |restores: bool| {
+        let spec = spec(JoinKind::Left, [false; 2], None, Some(TimeBounds::Version { times: [3, 3] }));
+        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        subtasks.process(1, &inserts(&[at(1, 5), at(1, 15)]), &mut folded);
+        folded.passed = Some(20);
+        subtasks.process(0, &inserts(&[at(1, 10)]), &mut folded);
+        if restores {
+            subtasks = subtasks.rescale(2, true);
+        }
+        subtasks.advance(30, &mut folded);
+        folded.rows.into_keys().collect::<Vec<_>>()
+    };
+    assert_eq!([joined(false), joined(true)], [(); 2].map(|()| [[text_of(Some(&at(1, 10))), text_of(None)].concat()]));
+}
+
+#[test]
 fn a_row_waits_for_its_last_partner_and_no_longer() {
     let bounds = TimeBounds::Interval { times: [3, 3], lower_ms: 0, upper_ms: 10 };
     let spec = spec(JoinKind::Left, [false; 2], Some(within(0, 10)), Some(bounds));

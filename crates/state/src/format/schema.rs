@@ -204,6 +204,19 @@ pub fn deleted_field() -> Field {
     state_field("deleted", Role::Value, "is_deleted", DataType::Boolean, false)
 }
 
+/// The id of the column that says of a late row of a join with versions which event time had passed before it.
+const PASSED: &str = "passed";
+
+/// That column, which is null for rows that were in time.
+pub fn passed_field() -> Field {
+    state_field(PASSED, Role::Value, "came_after", DataType::Timestamp(TimeUnit::Millisecond, None), true)
+}
+
+/// Whether a column may be missing, or be there and not be needed: state is the same with it and without.
+pub fn is_optional(field: &Field) -> bool {
+    [WRITTEN, PASSED].contains(&columns::id(field))
+}
+
 /// The column that counts how many rows of the other input a row matches.
 pub fn partners_field() -> Field {
     state_field("partners", Role::Value, "partner_count", DataType::Int64, false)
@@ -333,9 +346,7 @@ fn value_sets(calls: &[AggregateSpec], retracting: bool) -> Vec<(usize, usize)> 
 /// The columns of a table but for the hash of its key.
 fn state_columns(schema: &Schema, describe: &dyn Fn(&DataType) -> String) -> Vec<StateColumn> {
     let mut keys = 0;
-    // Whether state has a time to live does not change what it is.
-    let own = [HASH_COLUMN, WRITTEN];
-    let fields = schema.fields().iter().filter(|field| !own.contains(&columns::id(field)));
+    let fields = schema.fields().iter().filter(|field| columns::id(field) != HASH_COLUMN && !is_optional(field));
     fields
         .map(|field| {
             // Snapshots without column ids call key columns `key.<name>`, and the others by their ids.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, Schema, UInt64Type};
 use weir_state::columns::{self, Role, state_field};
-use weir_state::expiry::WRITTEN;
 use weir_state::frozen::{Gather, RowRef, Show, bytes_cells, float_cells, key_column, list, wide_cells, word_cells};
 use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
 use weir_state::pages::{Cell, FrozenPages, Pages};
 use weir_state::rows::RowFields;
+use weir_state::schema::is_optional;
 use weir_state::values::{Data, Form, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::graph::AggregateFunction;
@@ -38,8 +38,7 @@ pub(crate) fn check_rows(state: &RestoredRows, tables: &[(String, Schema)]) -> R
         return Err(Error::new(Code::FailedPrecondition, format!("state table \"{name}\" is not expected"))
             .with_hint("The snapshot was taken by another query; start without it to begin with empty state."));
     };
-    // What is there only where state has a time to live is missing, or there, without harm.
-    let found = state.rows.schema_ref().fields().iter().filter(|field| columns::id(field) != WRITTEN);
+    let found = state.rows.schema_ref().fields().iter().filter(|field| !is_optional(field));
     let found: Vec<&Field> = found.map(AsRef::as_ref).collect();
     let expected: Vec<&Field> = expected.fields().iter().map(AsRef::as_ref).collect();
     if found.len() == expected.len() && found.iter().zip(&expected).all(|(found, expected)| fits(found, expected)) {

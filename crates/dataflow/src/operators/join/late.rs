@@ -11,7 +11,7 @@ use super::pending::{Candidates, Pending};
 use super::side::NONE;
 use crate::operators::sorted::Place;
 
-/// By slot of a late row: the event time that its partition had passed before it. Those of a restored job are not known.
+/// By slot of a late row: the event time that its partition had passed before it. Snapshots have those of joins with versions.
 pub(super) type Passed = HashMap<u32, i64>;
 
 impl Join {

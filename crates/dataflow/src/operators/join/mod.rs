@@ -203,6 +203,11 @@ impl Join {
                 None => kept[row] = side.add(&values, key, row)?,
                 Some(end) if end > self.gone_until.of(hashes[row]) || by == Some(By::Version) => {
                     kept[row] = side.add(&values, key, row)?;
+                    // Rows were joined without a version that comes behind event time, as those of an idle partition may. So they are
+                    // taken back without it.
+                    let joined_until = self.gone_until.of(hashes[row]);
+                    let is_behind = input == 1 && self.plan.retracting[0] && end <= joined_until;
+                    let passed = if is_behind { passed.max(joined_until) } else { passed };
                     if passed > i64::MIN && self.plan.bounds.as_ref().is_some_and(|at| at.may_be_late(end, passed)) {
                         side.passed.insert(kept[row], passed);
                     }

@@ -1,16 +1,16 @@
 //! A join's state in snapshots: a table of rows for each input, `left` and `right`, told by their keys and numbers. Where it
-//! matters how many partners a row has, that is its last column.
+//! matters how many partners a row has, that is its last column. Joins with versions also write what late rows are judged by.
 
 use std::sync::Arc;
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::datatypes::{DataType, Schema, UInt64Type};
-use weir_state::frozen::word_cells;
+use arrow::array::{Array, AsArray, RecordBatch, TimestampMillisecondArray};
+use arrow::datatypes::{DataType, Schema, TimestampMillisecondType, UInt64Type};
+use weir_state::frozen::{word_cells, word_column};
 use weir_state::key_hash::hash_values;
 use weir_state::memory::Memory;
-use weir_state::schema::{deleted_field, partners_field};
+use weir_state::schema::{deleted_field, partners_field, passed_field};
 use weir_state::values::{Data, Values};
-use weir_state::{RestoredRows, Since};
+use weir_state::{RestoredRows, Since, columns};
 use weir_types::{Code, Error, Result};
 
 use super::Join;
@@ -34,6 +34,11 @@ impl Join {
         let mut tables = Vec::with_capacity(2);
         for ((side, plan), name) in self.sides.iter_mut().zip(&self.plan.inputs).zip(TABLES) {
             let mut table = side.rows.freeze(since, memory).into_table(name, keys.clone(), &plan.fields)?;
+            if self.plan.has_versions() {
+                let (field, passed) = (passed_field(), side.passed.clone());
+                let column = word_column(field.data_type().clone(), move |row| passed.get(&row.slot).copied());
+                table = table.with_column(field, column);
+            }
             if let Some(partners) = &mut side.partners {
                 let partners = Arc::new(vec![partners.freeze(memory)]);
                 table = table.with_column(
@@ -76,13 +81,15 @@ impl Join {
         let deleted = if self.sides[input].deleted.is_some() { Some(words(columns.len() - 1)?) } else { None };
         let written = written_ms(batch)?;
         let values = columns[2 + keys..2 + keys + width].iter().map(Values::new).collect::<Result<Vec<_>>>()?;
-        let ends = self.ends_of(input, batch)?;
+        let (ends, passed) = (self.ends_of(input, batch)?, passed_ms(batch));
         for (row, &key) in slots.iter().enumerate() {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
             let partners = partners.as_ref().map_or(0, |partners| partners[row]);
             let slot = self.sides[input].restore(&values, key, row, (numbers[row], partners))?;
             if let Some(ends) = &ends {
-                self.sides[input].ends.add(ends[row], slot);
+                let passed = passed.filter(|passed| passed.is_valid(row)).map(|passed| passed.value(row));
+                self.sides[input].passed.extend(passed.map(|passed| (slot, passed)));
+                self.sides[input].ends.add(ends[row].max(passed.unwrap_or(i64::MIN)), slot);
             }
             if let (Some(all), Some(deleted)) = (&mut self.sides[input].deleted, &deleted) {
                 *all.get_mut(slot) = deleted[row] != 0;
@@ -108,6 +115,13 @@ impl Join {
             Place::Value(value) => batch.column(2 + plan.keys.len() + value),
         })
     }
+}
+
+/// What restored rows that were late are judged by, if the snapshot says so.
+fn passed_ms(batch: &RecordBatch) -> Option<&TimestampMillisecondArray> {
+    let passed = passed_field();
+    let column = batch.schema_ref().fields().iter().position(|field| columns::id(field) == columns::id(&passed))?;
+    batch.column(column).as_primitive_opt::<TimestampMillisecondType>()
 }
 
 /// The hashes of restored keys.
