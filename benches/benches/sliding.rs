@@ -3,6 +3,7 @@
 //!
 //! - `hop`: `COUNT(*)` of ten rows per second in windows that slide by a second;
 //! - `over`: one aggregate over so many rows before each row of one key;
+//! - `updates`: one row comes among so many of a key, and goes again, where each has the sum of its neighbours beside it;
 //! - `array`: `ARRAY_AGG` of one group that grows, in batches of 8,192 rows. Every batch emits the whole array, so its cost does grow.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
@@ -12,13 +13,13 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use weir_dataflow::element::{Batch, Watermark};
+use weir_dataflow::element::{Batch, RowOp, Watermark};
 use weir_dataflow::group::GroupAggregate;
 use weir_dataflow::operator::{Collector, Operator, Progress};
 use weir_dataflow::ttl::StateTtl;
 use weir_dataflow::window::WindowAggregate;
 use weir_types::graph::{
-    AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, Output, OverMode, OverSpec, SortColumn,
+    AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, Output, OverMode, OverSpec, RowChanges, SortColumn,
     WindowAggregateSpec, WindowColumn, WindowSpec,
 };
 use weir_types::key_range::KeyRange;
@@ -152,6 +153,30 @@ fn over(criterion: &mut Criterion) {
     group.finish();
 }
 
+fn updates(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("sliding/updates");
+    let spec = OverSpec {
+        keys: vec![0],
+        order: vec![SortColumn { column: 1, descending: false, nulls_first: true }],
+        frame: Frame::Between { rows: true, start: Some(-2), end: Some(2) },
+        aggregates: vec![call(AggregateFunction::Sum, Some(2), false)],
+        mode: OverMode::Updates { input: RowChanges::Retracts, update_before: true },
+    };
+    let output = output(&[0, 1, 2, 3], vec![Field::new("result", DataType::Float64, true)]);
+    for rows in [1_000, 10_000, 100_000] {
+        group.bench_function(BenchmarkId::new("rows", rows), |bencher| {
+            let built =
+                weir_dataflow::over::build(&spec, &input(), Arc::clone(&output), KeyRange::FULL, &StateTtl::default());
+            let (mut operator, mut out, batches) = (built.unwrap(), Count(0), batches(rows));
+            batches.iter().for_each(|(batch, _)| operator.process(batch.clone(), &mut out).unwrap());
+            let comes = batches[0].0.slice(500, 1);
+            let goes = Batch { ops: Some(vec![RowOp::Delete as u8].into()), ..comes.clone() };
+            bencher.iter(|| [&comes, &goes].map(|batch| operator.process(batch.clone(), &mut out).unwrap()));
+        });
+    }
+    group.finish();
+}
+
 fn array(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("sliding/array");
     for count in [4, 16, 64] {
@@ -178,5 +203,5 @@ fn array(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, hop, over, array);
+criterion_group!(benches, hop, over, updates, array);
 criterion_main!(benches);
