@@ -29,4 +29,5 @@ pub use scalar::json::check_path as check_json_path;
 pub use scalar::nested::fields_of;
 pub use scalar::regular::check as check_regex;
 pub use scalar::time_text::check_pattern as check_time_pattern;
+pub use scalar::watermark::{at_watermark, reads_watermark};
 pub use scalar::words::like_pattern;

@@ -10,6 +10,7 @@ use datafusion::logical_expr::expr::{InList, ScalarFunction};
 use datafusion::logical_expr::{Between, BinaryExpr, Case, ExprSchemable, Operator};
 use datafusion::prelude::Expr;
 
+use crate::scalar::seeded;
 use crate::{registry, types};
 
 /// Comparisons of FLOAT and DOUBLE, and the functions that compare as Java does.
@@ -60,6 +61,10 @@ pub(crate) fn runnable(expr: Expr, schema: &DFSchema) -> Result<Expr> {
             Expr::ScalarFunction(ScalarFunction { func, args }) if func.name() == "coalesce" => {
                 Transformed::yes(first_not_null(args)?)
             }
+            Expr::ScalarFunction(call) => match seeded::with_sequence(&call) {
+                Some(sequence) => Transformed::yes(sequence),
+                None => Transformed::no(Expr::ScalarFunction(call)),
+            },
             other => Transformed::no(other),
         })
     })

@@ -25,7 +25,18 @@ enum Part {
 /// Letters that a time is written and read by.
 const READ: &str = "yuMLdDHhkKmsSaEXxZ";
 /// Letters that a time is only written by.
-const WRITTEN: &str = "GYQqwWFecnA";
+const WRITTEN: &str = "GYQqwWFecnAU";
+
+/// A pattern of `SimpleDateFormat` as one of these. There `u` alone is the day of the week, from Monday on: `U` here, which Java
+/// does not have.
+pub(crate) fn of_simple_format(text: &str, out: &mut String) {
+    let (mut characters, mut is_quoted, mut before) = (text.chars().peekable(), false, None);
+    while let Some(character) = characters.next() {
+        is_quoted ^= character == '\'';
+        let is_alone = before.replace(character) != Some('u') && characters.peek() != Some(&'u');
+        out.push(if character == 'u' && is_alone && !is_quoted { 'U' } else { character });
+    }
+}
 
 /// Most brackets within one another.
 const NESTED_MAX: usize = 8;
@@ -211,6 +222,7 @@ fn write_field(letter: char, count: usize, local: Local, (year, month, day): (i6
     // The year of a week is that of its Saturday.
     let saturday = local.days() + 6 - weekday;
     match letter {
+        'U' => pad((weekday + 6) % 7 + 1, count, out),
         'G' => {
             let (short, long) = if year > 0 { ("AD", "Anno Domini") } else { ("BC", "Before Christ") };
             out.push_str(match count {

@@ -28,6 +28,20 @@ pub fn zone(name: &str) -> Option<Tz> {
     if hours == 0 { Some(Tz::UTC) } else { format!("Etc/GMT{sign}{hours}").parse().ok() }
 }
 
+/// How many seconds east of UTC a zone is whose name says so: `GMT+5:45`, `UTC-0330`, `+08`.
+pub fn fixed_offset(name: &str) -> Option<i64> {
+    let offset = name.strip_prefix("GMT").or(name.strip_prefix("UTC")).unwrap_or(name);
+    let mut cursor = Cursor { rest: offset.as_bytes() };
+    let sign = cursor.byte(b'+').map(|()| 1).or_else(|| cursor.byte(b'-').map(|()| -1))?;
+    let digits = cursor.number(1, 4)?;
+    let (hours, minutes) = match cursor.byte(b':') {
+        Some(()) => (digits, cursor.number(2, 2)?),
+        None if offset.len() > 3 => (digits / 100, digits % 100),
+        None => (digits, 0),
+    };
+    (cursor.rest.is_empty() && hours < 24 && minutes < 60).then(|| sign * i64::from(hours * 3600 + minutes * 60))
+}
+
 /// Java's short names that IANA does not have.
 const SHORT_NAMES: [(&str, &str); 25] = [
     ("ACT", "Australia/Darwin"),

@@ -40,5 +40,6 @@ mod show;
 mod planner;
 
 pub use planner::{PlanContext, Planned, plan};
+pub use settings::LEGACY_TYPES;
 pub use settings::names as setting_names;
 pub use show::without_secrets;

@@ -17,14 +17,16 @@ use weir_types::restore::ClaimMode;
 use weir_types::{Error, Result};
 
 use crate::bind::cast::Assignment;
-use crate::bind::{Context, Scope, Value};
+use crate::bind::{Context, Scope, Value, malformed_pattern};
 use crate::error::{invalid, nearest, placed, start};
 use crate::lower::{Lowering, changelog};
 use crate::query::Binder;
 use crate::relations::{Column, Kind, Origin, Rel, Table, column};
-use crate::settings::Settings;
+use crate::settings::{LEGACY_TYPES, Settings};
 use crate::syntax::table_hints::all_taken;
-use crate::syntax::{Insert, Show, Shown, Statement, StatementKind, create_function, script, table_like};
+use crate::syntax::{
+    Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
+};
 use crate::tables::{Catalog, Entry};
 use crate::{explain, graph, show};
 use inherited::{Inherited, Known};
@@ -122,17 +124,22 @@ fn plan_after(script: &str, context: &PlanContext, mut inherited: Inherited<'_>)
     let count = own.len();
     let mut statements = inherited.statements();
     let before = statements.len();
-    for statement in own {
+    for statement in temporary::resolve(own) {
         statements.extend(inherited.before(&statement));
         statements.push(statement);
     }
     create_function::resolve(&mut statements, database)?;
+    let at_first = context.session.as_ref().and_then(|session| session.settings.get(LEGACY_TYPES));
+    legacy::mark(&mut statements, [context.overrides.get(LEGACY_TYPES), at_first, context.defaults.get(LEGACY_TYPES)]);
     table_like::resolve(&mut statements)?;
     let own = statements.split_off(before);
     let mut planner = Planner::new(context)?;
     planner.inherit(&inherited, statements);
     inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
-    for Statement { location, kind, hints } in own {
+    for Statement { location, mut kind, hints } in own {
+        kind.each_expression(&mut |expr| {
+            malformed_pattern(expr).into_iter().for_each(|said| planner.catalog.remark(said))
+        });
         planner.catalog.hints = hints;
         planner.statement(&kind, location)?;
         all_taken(&planner.catalog.hints)?;
@@ -150,6 +157,8 @@ struct Planner<'a> {
     shown: show::Answer,
     /// What was declared before the script.
     before: Known,
+    /// The tables and views that temporary ones hide.
+    hidden: Catalog,
     /// See [`Planned::order`].
     order: Vec<SortColumn>,
 }
@@ -167,6 +176,7 @@ impl<'a> Planner<'a> {
             explained: Vec::new(),
             shown: show::Answer::default(),
             before: Known::new(),
+            hidden: Catalog::default(),
             order: Vec::new(),
         })
     }
@@ -191,6 +201,7 @@ impl<'a> Planner<'a> {
             StatementKind::AlterTable(_) | StatementKind::Nothing => {}
             StatementKind::ReplaceTable { old, table } => self.replace_table(old, table, at)?,
             StatementKind::RenameView { from, to } => self.rename_view(from, to)?,
+            StatementKind::Swap(name) => self.swap(name),
             StatementKind::Places(places) => self.catalog.places = places.clone(),
             StatementKind::DropDatabase { name, cascade, places } => self.drop_database(name, *cascade, places)?,
             StatementKind::CreateView(view) => self.create_view(view, at)?,
@@ -339,6 +350,9 @@ impl<'a> Planner<'a> {
                 Written::Given(expr) => (constants.bind(expr)?, "the value", start(expr.span(), query_at)),
                 Written::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
             };
+            // Keys that were cut would be those of other rows.
+            let is_uncut = self.settings.has_legacy_types || table.primary_key.contains(index);
+            let target = &Column { length: target.length.filter(|_| !is_uncut), ..Column::clone(target) };
             let value = Context { at, ..cx }.assign(Assignment { value, name, target })?;
             let (value, is_checked) = if self.settings.drops_nulls { unchecked(value) } else { (value, true) };
             let (expr, column) = table.written(*index, value)?;

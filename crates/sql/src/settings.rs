@@ -26,8 +26,13 @@ pub(crate) struct Settings {
     pub(crate) drops_nulls: bool,
     /// Changes are written to tables with a PRIMARY KEY as they come, in whatever order.
     pub(crate) as_they_come: bool,
+    /// See [`LEGACY_TYPES`].
+    pub(crate) has_legacy_types: bool,
     restart: restart::Restart,
 }
+
+/// The key by which some decimals have the narrower types that earlier releases gave them, and values are written to tables uncut.
+pub const LEGACY_TYPES: &str = "table.legacy-types";
 
 /// A key, what it takes, and what it does with a text; none, if that does not fit.
 type TextKey = (&'static str, &'static str, fn(&mut Settings, &str) -> Option<()>);
@@ -93,6 +98,10 @@ const TEXTS: &[TextKey] = &[
         settings.as_they_come = value.eq_ignore_ascii_case("NONE");
         is_one_of(value, &["AUTO", "FORCE", "NONE"])
     }),
+    (LEGACY_TYPES, "'true' or 'false'", |settings, value| {
+        settings.has_legacy_types = value.to_lowercase().parse().ok()?;
+        Some(())
+    }),
     // These choose between results, or between what is kept: only what Weir does is taken.
     (
         "execution.checkpointing.externalized-checkpoint-retention",
@@ -118,6 +127,10 @@ const TEXTS: &[TextKey] = &[
         "'IGNORE': what RAND, UUID and lookups give for a row may differ when the row is updated",
         |_, value| is_one_of(value, &["IGNORE"]),
     ),
+    ("table.exec.legacy-cast-behaviour", "'DISABLED'; TRY_CAST gives NULL where CAST fails", |_, value| {
+        is_one_of(value, &["DISABLED"])
+    }),
+    ("table.sql-dialect", "'default'", |_, value| is_one_of(value, &["default"])),
     ("table.optimizer.ignore-query-hints", "'false'; remove the hints", |_, value| is_one_of(value, &["false"])),
 ];
 
@@ -162,9 +175,20 @@ const IGNORED: &[&str] = &[
     "table.exec.sink.rowtime-inserter",
     "table.exec.sink.upsert-materialize-strategy.",
     "table.exec.async-",
+    "table.exec.sort.",
+    "table.exec.spill-compression.",
+    "table.exec.rank.topn-cache-size",
+    "table.exec.window-agg.buffer-size-limit",
+    "table.exec.simplify-operator-name-enabled",
+    "table.exec.operator-fusion-codegen.enabled",
+    "table.exec.uid.",
+    "table.generated-code.",
+    "table.display.",
     "table.dml-sync",
     "table.dynamic-table-options.enabled",
     "pipeline.object-reuse",
+    "pipeline.generic-types",
+    "execution.checkpointing.aligned-checkpoint-timeout",
     "pipeline.operator-chaining",
     "pipeline.operator-chaining.",
     "pipeline.auto-watermark-interval",

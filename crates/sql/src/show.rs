@@ -11,11 +11,11 @@ use weir_types::partition;
 
 use crate::relations::text::text;
 use crate::relations::{Column, Origin, Role, Table};
-use crate::syntax::CreateTable;
+use crate::syntax::{CreateTable, NamePattern};
 use crate::tables::{Catalog, Entry};
 
 /// Which names are asked for.
-type Like = Option<(bool, String)>;
+type Like = Option<NamePattern>;
 
 /// An answer for people, and its rows for programs: objects with the names that Flink's columns have.
 #[derive(Clone, Debug, Default)]
@@ -150,7 +150,10 @@ pub(crate) fn definition(table: &CreateTable, for_people: bool) -> String {
 }
 
 fn is_asked(name: &str, like: &Like) -> bool {
-    like.as_ref().is_none_or(|(negated, pattern)| is_like(name, pattern) != *negated)
+    like.as_ref().is_none_or(|NamePattern { pattern, negated, in_any_case }| match in_any_case {
+        true => is_like(&name.to_lowercase(), &pattern.to_lowercase()) != *negated,
+        false => is_like(name, pattern) != *negated,
+    })
 }
 
 /// `LIKE`: `%` is any text, `_` any letter.

@@ -11,6 +11,8 @@ mod functions;
 mod logic;
 #[path = "expressions/numbers.rs"]
 mod numbers;
+#[path = "expressions/pasted.rs"]
+mod pasted;
 #[path = "expressions/times.rs"]
 mod times;
 
@@ -144,7 +146,7 @@ fn arithmetic_has_flinks_types_and_truncates() {
     check("n % 7", "DECIMAL(10, 2)", ["4.45", "-0.05", "NULL"]);
     check("n + d", "DOUBLE", ["125.95", "-0.55", "NULL"]);
     check("-i", "INT", ["-7", "7", "NULL"]);
-    check("0.908 * l", "DECIMAL(23, 3)", ["111.684", "8374821809464136432.756", "NULL"]);
+    check("0.908 * l", "DECIMAL(24, 3)", ["111.684", "8374821809464136432.756", "NULL"]);
     check_failure("i / (i - i)", "INT", "Divide by zero");
 }
 
@@ -166,7 +168,7 @@ fn numbers_in_a_script_have_flinks_types() {
     check_constant("2147483648", "BIGINT", "2147483648");
     check_constant("-9223372036854775808", "BIGINT", "-9223372036854775808");
     check_constant("9223372036854775808", "DECIMAL(19, 0)", "9223372036854775808");
-    check_constant("0.908", "DECIMAL(3, 3)", "0.908");
+    check_constant("0.908", "DECIMAL(4, 3)", "0.908");
     check_constant("1e2", "DOUBLE", "100.0");
     check_constant("1 / 2", "INT", "0");
     check_constant("1.0 / 3", "DECIMAL(13, 12)", "0.333333333333");
@@ -293,8 +295,8 @@ fn texts() {
 fn mathematics() {
     check("ABS(i)", "INT", ["7", "7", "NULL"]);
     check("FLOOR(d)", "DOUBLE", ["2.0", "-1.0", "NULL"]);
-    check("CEIL(n)", "DECIMAL(9, 0)", ["124", "0", "NULL"]);
-    check("FLOOR(n)", "DECIMAL(9, 0)", ["123", "-1", "NULL"]);
+    check("CEIL(n)", "DECIMAL(10, 0)", ["124", "0", "NULL"]);
+    check("FLOOR(n)", "DECIMAL(10, 0)", ["123", "-1", "NULL"]);
     check("ROUND(n, 1)", "DECIMAL(10, 1)", ["123.5", "-0.1", "NULL"]);
     check("ROUND(d)", "DOUBLE", ["3.0", "-1.0", "NULL"]);
     check_constant("ROUND(1.005e0, 2)", "DOUBLE", "1.01");

@@ -1,6 +1,8 @@
 //! Plans of the Nexmark queries and of each construct, as EXPLAIN shows them. One helper touches the API.
 #![expect(clippy::unwrap_used, reason = "helpers under tests/ are tests too, but clippy does not see that")]
 
+#[path = "plans/as_flink.rs"]
+mod as_flink;
 #[path = "plans/statements.rs"]
 mod statements;
 
@@ -41,7 +43,7 @@ fn q1() {
 INSERT INTO out SELECT auction, bidder, 0.908 * price as price, `dateTime`, extra FROM bid;"#), @r##"
 [2] Sink(out) blackhole [auction, bidder, price, dateTime, extra] changelogMode=[I] parallelism=1
   [1] Calc [auction, bidder, price, dateTime, extra] parallelism=1 → chained
-        select: bid.auction AS auction, bid.bidder AS bidder, 0.908 * CAST(bid.price AS DECIMAL(19, 0)) AS price, dateTime, bid.extra AS extra
+        select: bid.auction AS auction, bid.bidder AS bidder, CAST(0.908 * CAST(bid.price AS DECIMAL(19, 0)) AS DECIMAL(23, 3)) AS price, dateTime, bid.extra AS extra
     [0] Source(nexmark) nexmark parallelism=1 → chained
           events.num: 1000
           first-event.rate: 100000

@@ -12,3 +12,4 @@ mod settled;
 mod statements;
 mod tables;
 mod versions;
+mod watermarks;

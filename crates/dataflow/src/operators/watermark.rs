@@ -9,7 +9,8 @@ use arrow::datatypes::{
     TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
 };
 use arrow_schema::{DataType, SchemaRef, TimeUnit};
-use weir_types::graph::WatermarkSpec;
+use weir_functions::codec::decode_logical;
+use weir_types::graph::{CalcSpec, WatermarkSpec};
 use weir_types::{Error, Result};
 
 use crate::operators::calc::Expr;
@@ -107,6 +108,13 @@ impl WatermarkGenerator {
             }
         }
     }
+}
+
+/// Whether a calc asks for `CURRENT_WATERMARK`.
+pub(crate) fn reads_watermark(spec: &CalcSpec) -> bool {
+    let exprs = spec.predicate.iter().chain(&spec.projection);
+    // What does not decode is refused when its operator is built.
+    exprs.filter_map(|expr| decode_logical(expr).ok()).any(|expr| weir_functions::reads_watermark(&expr))
 }
 
 /// Times, and `unknown` in place of nulls.

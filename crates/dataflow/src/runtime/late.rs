@@ -7,6 +7,8 @@
 
 use weir_types::graph::{JobGraph, OperatorSpec, OverMode, WindowSpec};
 
+use crate::operators::watermark::reads_watermark;
+
 /// The instants that make a difference when event time passes them: multiples of a step, shifted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Borders {
@@ -43,6 +45,7 @@ impl Borders {
                 OperatorSpec::Over(spec) if !matches!(spec.mode, OverMode::EventTime) => continue,
                 OperatorSpec::Pattern(spec) if spec.order.is_empty() => continue,
                 OperatorSpec::Join(spec) if spec.bounds.is_none() => continue,
+                OperatorSpec::Calc(spec) if reads_watermark(spec) => return Self::ALL,
                 OperatorSpec::GroupAggregate(_)
                 | OperatorSpec::Rank(_)
                 | OperatorSpec::Over(_)

@@ -1,18 +1,18 @@
 //! CAST and TRY_CAST where Flink and Arrow differ, padding and cutting to a length, and the NOT NULL check of sinks.
 
 mod nested;
+mod text;
 
 use std::sync::Arc;
 
 use arrow::array::{
-    Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryArray, BooleanArray, PrimitiveArray, StringBuilder,
-    new_null_array,
+    Array, ArrayRef, ArrowPrimitiveType, AsArray, BinaryArray, BooleanArray, PrimitiveArray, new_null_array,
 };
 use arrow::compute::kernels::cast::cast as arrow_cast;
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type,
-    IntervalUnit, IntervalYearMonthType, Time32MillisecondType, Time64MicrosecondType, Time64NanosecondType, TimeUnit,
-    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
+    Time32MillisecondType, Time64MicrosecondType, Time64NanosecondType, TimeUnit, TimestampMicrosecondType,
+    TimestampMillisecondType, TimestampNanosecondType,
 };
 use chrono_tz::Tz;
 use datafusion::common::{Result, exec_err};
@@ -21,8 +21,11 @@ use datafusion::logical_expr::ColumnarValue;
 use super::decimal::{self, parse_decimal, rescale};
 use super::temporal::{column, constant_text, function};
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Param, Returns, Signature};
-use crate::time::{self, Local};
-use crate::types;
+use crate::{time, types};
+use text::{cut_zeros, written};
+
+pub use text::to_text;
+pub(crate) use text::write_double;
 
 /// A value, one of the type that is wanted, and the time zone of a text that becomes a TIMESTAMP_LTZ.
 const CAST: Signature = Signature {
@@ -41,6 +44,9 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     casting("$try_cast", |arguments| convert(arguments, true)).never_fails(),
     // A time, and how many digits of a second it keeps.
     function("$cut_time", &[Param::Temporal, Param::Int], 2, Returns::Argument(0), Nulls::Propagate, cut_time)
+        .never_fails(),
+    // The text of a TIMESTAMP, and how many digits of a second it has at least.
+    function("$cut_zeros", &[Param::Text, Param::Int], 2, Returns::Argument(0), Nulls::Propagate, cut_zeros)
         .never_fails(),
     Definition {
         name: "$fit",
@@ -235,122 +241,6 @@ fn decimal_from_text(value: &ArrayRef, precision: u8, scale: i8, attempt: bool) 
     Ok(Arc::new(array.with_precision_and_scale(precision, scale)?))
 }
 
-/// Writes each value that is not null.
-fn written(value: &ArrayRef, mut write: impl FnMut(usize, &mut String)) -> ArrayRef {
-    let mut builder = StringBuilder::with_capacity(value.len(), value.len() * 12);
-    let mut text = String::new();
-    for row in 0..value.len() {
-        if value.is_null(row) {
-            builder.append_null();
-        } else {
-            text.clear();
-            write(row, &mut text);
-            builder.append_value(&text);
-        }
-    }
-    Arc::new(builder.finish())
-}
-
-/// Values as CAST to STRING writes them.
-///
-/// # Errors
-/// If a type has no text.
-pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
-    let digits = usize::from(types::precision(value.data_type()));
-    Ok(match value.data_type() {
-        DataType::Boolean => {
-            let flags = value.as_boolean();
-            written(value, |row, out| out.push_str(if flags.value(row) { "TRUE" } else { "FALSE" }))
-        }
-        DataType::Float32 => {
-            let values = value.as_primitive::<Float32Type>();
-            written(value, |row, out| java_float(&format!("{:e}", values.value(row)), out))
-        }
-        DataType::Float64 => {
-            let values = value.as_primitive::<Float64Type>();
-            written(value, |row, out| java_float(&format!("{:e}", values.value(row)), out))
-        }
-        DataType::Decimal128(_, scale) => {
-            let (values, scale) = (value.as_primitive::<Decimal128Type>(), *scale);
-            written(value, |row, out| decimal::write(values.value(row), scale, out))
-        }
-        DataType::Date32 => {
-            let days = value.as_primitive::<Date32Type>();
-            written(value, |row, out| time::write_date(i64::from(days.value(row)), out))
-        }
-        DataType::Timestamp(unit, None) => {
-            let (unit, values) = (*unit, arrow_cast(value, &DataType::Int64)?);
-            let values = values.as_primitive::<Int64Type>();
-            written(value, |row, out| Local::from_unit(values.value(row), unit).write(digits, out))
-        }
-        DataType::Time32(unit) | DataType::Time64(unit) => {
-            let unit = *unit;
-            let storage = if unit == TimeUnit::Millisecond { DataType::Int32 } else { DataType::Int64 };
-            let values = arrow_cast(&arrow_cast(value, &storage)?, &DataType::Int64)?;
-            let values = values.as_primitive::<Int64Type>();
-            // TIME(0), the default, shares its unit with TIME(3): a fraction is shown where there is one.
-            let digits = if unit == TimeUnit::Millisecond { 0 } else { digits };
-            written(value, |row, out| time::show_time(values.value(row), unit, digits, out))
-        }
-        DataType::Duration(_) => {
-            let millis = arrow_cast(&arrow_cast(value, &DataType::Duration(TimeUnit::Millisecond))?, &DataType::Int64)?;
-            let millis = millis.as_primitive::<Int64Type>();
-            written(value, |row, out| time::write_interval(millis.value(row), out))
-        }
-        DataType::Interval(IntervalUnit::YearMonth) => {
-            let months = value.as_primitive::<IntervalYearMonthType>();
-            written(value, |row, out| {
-                let months = months.value(row);
-                let (sign, months) = (if months < 0 { '-' } else { '+' }, months.unsigned_abs());
-                out.push_str(&format!("{sign}{}-{:02}", months / 12, months % 12));
-            })
-        }
-        DataType::Binary => {
-            let bytes: &BinaryArray = value.as_binary();
-            written(value, |row, out| out.push_str(&String::from_utf8_lossy(bytes.value(row))))
-        }
-        from if from.is_signed_integer() => arrow_cast(value, &DataType::Utf8)?,
-        from if from.is_nested() => nested::to_text(value)?,
-        from => return exec_err!("{} cannot be cast to STRING", types::name(from)),
-    })
-}
-
-/// Java's text of a number, from Rust's shortest scientific one.
-fn java_float(scientific: &str, out: &mut String) {
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        out.push_str(match scientific {
-            "inf" => "Infinity",
-            "-inf" => "-Infinity",
-            other => other,
-        });
-        return;
-    };
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
-    let digits: String = mantissa.chars().filter(|digit| *digit != '.').collect();
-    out.push_str(sign);
-    if digits == "0" {
-        out.push_str("0.0");
-    } else if (-3..7).contains(&exponent) {
-        if exponent < 0 {
-            out.push_str("0.");
-            out.extend(std::iter::repeat_n('0', (-exponent - 1) as usize));
-            out.push_str(&digits);
-        } else {
-            let whole = exponent as usize + 1;
-            let padded = format!("{digits:0<whole$}");
-            let (whole, fraction) = padded.split_at(whole);
-            out.push_str(whole);
-            out.push('.');
-            out.push_str(if fraction.is_empty() { "0" } else { fraction });
-        }
-    } else {
-        let (first, rest) = digits.split_at(1);
-        let rest = if rest.is_empty() { "0" } else { rest };
-        out.push_str(&format!("{first}.{rest}E{exponent}"));
-    }
-}
-
 fn unary<F: ArrowPrimitiveType, T: ArrowPrimitiveType>(
     value: &ArrayRef,
     f: impl Fn(F::Native) -> T::Native,
@@ -411,6 +301,14 @@ fn fitting(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
 
 fn to_decimal(value: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef> {
     let array: PrimitiveArray<Decimal128Type> = match value.data_type() {
+        // Products are often written to a column with a digit less, and fit: then nothing is copied.
+        DataType::Decimal128(_, from) if *from == scale => {
+            let (digits, end) = (value.as_primitive::<Decimal128Type>(), 10_u128.pow(u32::from(precision)));
+            match digits.values().iter().all(|digits| digits.unsigned_abs() < end) {
+                true => digits.clone(),
+                false => digits.unary_opt(|digits| (digits.unsigned_abs() < end).then_some(digits)),
+            }
+        }
         DataType::Decimal128(_, from) => {
             let from = *from;
             let fitting =
@@ -523,6 +421,9 @@ fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 /// Texts or bytes, cut to a length in characters or bytes, and padded with spaces or zeros if asked to.
 fn fitted(value: &ArrayRef, length: usize, padded: bool) -> ArrayRef {
     if let Some(texts) = value.as_string_opt::<i32>() {
+        if !padded && texts.offsets().lengths().all(|bytes| bytes <= length) {
+            return Arc::clone(value);
+        }
         return written(value, |row, out| {
             let text = texts.value(row);
             let end = text.char_indices().nth(length).map_or(text.len(), |(at, _)| at);

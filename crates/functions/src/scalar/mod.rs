@@ -19,11 +19,13 @@ mod percentile;
 mod printf;
 pub(crate) mod random;
 pub(crate) mod regular;
+pub(crate) mod seeded;
 mod steps;
 mod temporal;
 mod text;
 pub(crate) mod time_text;
 mod url;
+pub(crate) mod watermark;
 pub(crate) mod words;
 mod write;
 
@@ -55,10 +57,12 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
         printf::FUNCTIONS,
         random::FUNCTIONS,
         regular::FUNCTIONS,
+        seeded::FUNCTIONS,
         temporal::FUNCTIONS,
         text::FUNCTIONS,
         time_text::FUNCTIONS,
         url::FUNCTIONS,
+        watermark::FUNCTIONS,
         words::FUNCTIONS,
     ]
     .into_iter()

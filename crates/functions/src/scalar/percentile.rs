@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::{Array, AsArray, Float64Array, Float64Builder, ListBuilder};
-use arrow::datatypes::{DataType, Float64Type};
+use arrow::datatypes::{DataType, Float64Type, Int64Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
@@ -11,7 +11,7 @@ use super::lists::{Lists, element_field, element_of};
 use super::temporal::function;
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns};
 
-/// DOUBLEs, and a fraction or several.
+/// DOUBLEs, or ROWs of one and how often it counts; and a fraction or several.
 pub(super) const FUNCTIONS: &[Definition] =
     &[function("$percentile", &[Param::Any, Param::Any], 2, Returns::Computed(result), Nulls::Maybe, percentile)];
 
@@ -24,13 +24,26 @@ fn result(types: &[DataType]) -> Option<DataType> {
 
 fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
-    let Some(elements) = lists.elements().as_primitive_opt::<Float64Type>() else {
+    let (elements, frequencies) = match lists.elements().as_struct_opt().map(|pairs| pairs.columns()) {
+        Some([values, frequencies]) => (values, frequencies.as_primitive_opt::<Int64Type>()),
+        _ => (lists.elements(), None),
+    };
+    let Some(elements) = elements.as_primitive_opt::<Float64Type>() else {
         return exec_err!("PERCENTILE is of numbers");
+    };
+    let frequency = |place: usize| match frequencies {
+        Some(frequencies) => frequencies.is_valid(place).then(|| frequencies.value(place)).filter(|count| *count > 0),
+        None => Some(1),
     };
     let sorted = |row: usize| {
         let places = lists.get(row)?.filter(|place| elements.is_valid(*place));
-        let mut values: Vec<f64> = places.map(|place| elements.value(place)).collect();
-        values.sort_unstable_by(f64::total_cmp);
+        let mut values: Vec<_> = places.filter_map(|place| Some((elements.value(place), frequency(place)?))).collect();
+        values.sort_unstable_by(|one, other| one.0.total_cmp(&other.0));
+        let mut count = 0_i64;
+        for (_, frequency) in &mut values {
+            count = count.saturating_add(*frequency);
+            *frequency = count;
+        }
         (!values.is_empty()).then_some(values)
     };
     let rows = arguments.rows_to_compute();
@@ -61,12 +74,16 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     arguments.finish(Arc::new(out.finish()))
 }
 
-fn at(sorted: &[f64], fraction: f64) -> Result<f64> {
+/// Of values in their order, each with how many there are up to and with it.
+fn at(sorted: &[(f64, i64)], fraction: f64) -> Result<f64> {
     if !(0.0..=1.0).contains(&fraction) {
         return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");
     }
-    let place = fraction * (sorted.len() - 1) as f64;
+    let place = fraction * sorted.last().map_or(0, |(_, count)| count - 1) as f64;
     let (below, above) = (place.floor(), place.ceil());
-    let (low, high) = (sorted[below as usize], sorted[above as usize]);
+    let [low, high] = [below, above].map(|place| {
+        let before = sorted.partition_point(|(_, count)| *count <= place as i64);
+        sorted[before.min(sorted.len() - 1)].0
+    });
     Ok(if below == above { low } else { (above - place) * low + (place - below) * high })
 }

@@ -10,7 +10,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::write::TextWriter;
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Param, Returns, Signature};
 
-const fn random(
+pub(super) const fn random(
     name: &'static str,
     params: &'static [Param],
     returns: Returns,

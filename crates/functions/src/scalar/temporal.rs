@@ -76,6 +76,11 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         arguments.finish(Arc::new(PrimitiveArray::<IntervalYearMonthType>::from_iter(months)))
     })
     .never_fails(),
+    function("$month_count", &[Param::Any], 1, INT, Nulls::Propagate, |arguments| {
+        let months = arguments.numbers::<IntervalYearMonthType>(0)?;
+        let months = (0..arguments.rows_to_compute()).map(|row| months.get(row));
+        arguments.finish(Arc::new(PrimitiveArray::<Int32Type>::from_iter(months)))
+    }),
     function("$floor_time", &[Param::Text, Param::Temporal], 2, Returns::Argument(1), Nulls::Propagate, |arguments| {
         round_time(arguments, false)
     }),

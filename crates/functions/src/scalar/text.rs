@@ -34,6 +34,7 @@ const fn all_texts(name: &'static str, required: usize, nulls: Nulls, eval: Eval
 }
 
 const TEXT: &[Param] = &[Param::Text];
+const OCTETS_2: &[Param] = &[Param::Octets, Param::Octets];
 const TEXT_2: &[Param] = &[Param::Text, Param::Text];
 const TEXT_3: &[Param] = &[Param::Text, Param::Text, Param::Text];
 const TEXT_INT: &[Param] = &[Param::Text, Param::Int];
@@ -86,12 +87,14 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .never_fails(),
     function("$split_index", &[], &[Param::Text, Param::Int, Param::Int], 3, STRING, Nulls::Maybe, split_index_by_code)
         .never_fails(),
-    function("startswith", &[], TEXT_2, 2, BOOLEAN, Nulls::Propagate, |a| {
+    function("startswith", &[], OCTETS_2, 2, BOOLEAN, Nulls::Propagate, |a| {
         compared(a, |text, part| text.starts_with(part))
     })
     .never_fails(),
-    function("endswith", &[], TEXT_2, 2, BOOLEAN, Nulls::Propagate, |a| compared(a, |text, part| text.ends_with(part)))
-        .never_fails(),
+    function("endswith", &[], OCTETS_2, 2, BOOLEAN, Nulls::Propagate, |a| {
+        compared(a, |text, part| text.ends_with(part))
+    })
+    .never_fails(),
     function("chr", &[], &[Param::Long], 1, STRING, Nulls::Propagate, chr).never_fails(),
     all_texts("concat", 1, Nulls::Propagate, concat).never_fails(),
     all_texts("concat_ws", 1, Nulls::Maybe, concat_ws).never_fails(),
@@ -133,8 +136,8 @@ fn map(arguments: &Arguments<'_>, f: impl Fn(&str, &mut String)) -> Result<Colum
     })
 }
 
-fn compared(arguments: &Arguments<'_>, f: impl Fn(&str, &str) -> bool) -> Result<ColumnarValue> {
-    let (left, right) = (arguments.text(0)?, arguments.text(1)?);
+fn compared(arguments: &Arguments<'_>, f: impl Fn(&[u8], &[u8]) -> bool) -> Result<ColumnarValue> {
+    let (left, right) = (arguments.octets(0)?, arguments.octets(1)?);
     flags(arguments, |row| Some(f(left.get(row)?, right.get(row)?)))
 }
 

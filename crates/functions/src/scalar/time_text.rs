@@ -12,7 +12,7 @@ use datafusion::logical_expr::ColumnarValue;
 use super::temporal::{Moments, column, constant_text, function, moments_as};
 use super::write::{TextWriter, texts};
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns, Text, has_pattern};
-use crate::pattern::Pattern;
+use crate::pattern::{Pattern, of_simple_format};
 use crate::time::{self, Local};
 use crate::types;
 
@@ -34,6 +34,11 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         format_instant,
     )
     .fails_unless(has_pattern),
+    function("$weekday_pattern", &[Param::Text], 1, STRING, Nulls::Propagate, |arguments| {
+        let patterns = arguments.text(0)?;
+        texts(arguments, |row, out| patterns.get(row).map(|pattern| of_simple_format(pattern, out)))
+    })
+    .never_fails(),
     function("to_timestamp", &[Param::Text, Param::Text], 1, TIMESTAMP_3, Nulls::Maybe, to_timestamp)
         .fails_unless(has_pattern),
     function("to_timestamp_ltz", &[Param::Number, Param::Int], 1, LTZ_3, Nulls::Maybe, to_timestamp_ltz)
@@ -225,8 +230,15 @@ fn convert_tz(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let (text, from, to) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
     texts(arguments, |row, out| {
         let local = time::parse_local(text.get(row)?)?;
-        let instant = time::from_local(local, time::zone(from.get(row)?)?)?;
-        let local = time::to_local(instant, time::zone(to.get(row)?)?)?;
+        let (from, to) = (from.get(row)?, to.get(row)?);
+        let instant = match time::fixed_offset(from) {
+            Some(east) => Local { seconds: local.seconds - east, ..local },
+            None => time::from_local(local, time::zone(from)?)?,
+        };
+        let local = match time::fixed_offset(to) {
+            Some(east) => Local { seconds: instant.seconds + east, ..instant },
+            None => time::to_local(instant, time::zone(to)?)?,
+        };
         Local { nanos: 0, ..local }.write(0, out);
         Some(())
     })

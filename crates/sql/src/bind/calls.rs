@@ -2,7 +2,7 @@
 
 use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
-use datafusion::logical_expr::lit;
+use datafusion::logical_expr::{Expr, lit};
 use sqlparser::ast::{self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArguments};
 use weir_functions::pattern::Pattern;
 use weir_functions::types::{self, Arithmetic};
@@ -13,11 +13,20 @@ use super::context::{Context, Value};
 use super::group_window::border_function;
 use super::over::needs_over;
 use crate::error::{invalid, refuse_if, unsupported};
+use crate::relations::Role;
 
 impl Context<'_> {
     pub(super) fn function(self, function: &ast::Function) -> Result<Value> {
-        let ast::Function { name, uses_odbc_syntax: _, parameters, args, filter, null_treatment, over, within_group } =
-            function;
+        let ast::Function {
+            name,
+            uses_odbc_syntax: _,
+            parameters,
+            args,
+            filter,
+            null_treatment: _,
+            over,
+            within_group,
+        } = function;
         let name = match name.0.as_slice() {
             [part] => match part.as_ident() {
                 // Names that begin with $ are those of `crate::syntax::clauses`, which quotes nothing.
@@ -29,7 +38,9 @@ impl Context<'_> {
             },
             _ => return Err(unsupported(self.at, format!("the qualified function name {name}"), "Use a plain name.")),
         };
-        refuse_if(null_treatment.is_some(), self.at, "IGNORE NULLS", "Filter the nulls out.")?;
+        if let Some(value) = self.respelled(&name, function)? {
+            return Ok(value);
+        }
         refuse_if(*parameters != FunctionArguments::None, self.at, "a function with parameters", "Leave them out.")?;
         let order = self.order_within(&name, args, within_group)?;
         let (distinct, args) = self.arguments(args)?;
@@ -95,6 +106,9 @@ impl Context<'_> {
     }
 
     fn scalar(self, name: &str, args: &[&ast::Expr]) -> Result<Value> {
+        if let ("$LEGACY", [expr]) = (name, args) {
+            return self.legacy(expr);
+        }
         self.check_pattern(name, args)?;
         if let Some(value) = self.timed(name, args)? {
             return Ok(value);
@@ -135,6 +149,14 @@ impl Context<'_> {
                 self.rounded(name, number, places.first())
             }
             ("MOD", [left, right]) => self.arithmetic_of(Arithmetic::Modulo, left.clone(), right.clone()),
+            ("CEIL" | "CEILING" | "FLOOR", [number]) => self.whole(name, number.clone()),
+            ("RAND", [_]) => self.call("$rand", values),
+            ("RAND_INTEGER", [_, _]) => self.call("$rand_integer", values),
+            ("CURRENT_WATERMARK", _) => self.current_watermark(values),
+            ("SOURCE_WATERMARK", _) => Err(invalid(self.at, "SOURCE_WATERMARK cannot be used here")
+                .with_hint("It stands alone: WATERMARK FOR ts AS SOURCE_WATERMARK().")),
+            ("UCASE", [_]) => self.call("upper", values),
+            ("LCASE", [_]) => self.call("lower", values),
             ("ROW", _) => self.row_of(values),
             // There is one, called as Flink calls its own.
             ("CURRENT_DATABASE", []) => Ok(text("default_database")),
@@ -156,6 +178,20 @@ impl Context<'_> {
             ("TRANSLATE3", [_, _, _]) => self.call("translate", values),
             _ => self.call(name, values),
         }
+    }
+
+    fn current_watermark(self, values: Vec<Value>) -> Result<Value> {
+        refuse_if(
+            self.navigation.is_some(),
+            self.at,
+            "CURRENT_WATERMARK in MATCH_RECOGNIZE",
+            "Select it in a query before.",
+        )?;
+        if !matches!(values.as_slice(), [time] if Role::of(&time.expr, self.scope.columns).is_event_time()) {
+            return Err(invalid(self.at, "CURRENT_WATERMARK takes a column of event time")
+                .with_hint("Name a column that a WATERMARK follows, passed on as it is, or window_time."));
+        }
+        self.call("$current_watermark", values)
     }
 
     fn boolean(self, value: &Value) -> Result<()> {
@@ -245,7 +281,7 @@ impl Context<'_> {
             ("FROM_UNIXTIME", [seconds, format @ ..]) if format.len() <= 1 => {
                 let instant = self.call("to_timestamp_ltz", vec![self.bind(seconds)?, literal_int(0)])?;
                 let format = match format {
-                    [format] => self.bind(format)?,
+                    [format] => self.with_weekday(self.bind(format)?)?,
                     _ => text("yyyy-MM-dd HH:mm:ss"),
                 };
                 self.formatted(instant, format)?
@@ -310,17 +346,24 @@ impl Context<'_> {
         self.arithmetic_of(Arithmetic::Add, sunday, day)
     }
 
+    /// The pattern of FROM_UNIXTIME, to which `u` alone is the day of the week.
+    fn with_weekday(self, pattern: Value) -> Result<Value> {
+        match pattern.as_literal() {
+            Some(ScalarValue::Utf8(Some(text))) if text.contains('u') => self.call("$weekday_pattern", vec![pattern]),
+            _ => Ok(pattern),
+        }
+    }
+
     /// A time as text: an instant as clocks of the session's time zone show it.
     fn formatted(self, time: Value, format: Value) -> Result<Value> {
-        if types::is_instant(&time.data_type) && may_show_offset(&format) {
+        if types::is_instant(&time.data_type) && may_show_offset(&format.expr) {
             return self.call("$format_instant", vec![time, format, self.zone()]);
         }
         self.call("date_format", vec![self.local(time)?, format])
     }
 
     fn part(self, unit: &str, time: &ast::Expr) -> Result<Value> {
-        let time = self.local(self.bind(time)?)?;
-        self.call("$extract", vec![text(unit), time])
+        self.extract(&ast::DateTimeField::Custom(unit.into()), time)
     }
 }
 
@@ -330,11 +373,14 @@ fn is_within_a_day(unit: &Value) -> bool {
 }
 
 /// Whether a pattern shows how far clocks are from UTC; one that is no literal may.
-fn may_show_offset(pattern: &Value) -> bool {
-    match pattern.as_literal() {
-        Some(ScalarValue::Utf8(Some(text))) => Pattern::compile(text).is_ok_and(|pattern| pattern.shows_offset()),
-        Some(_) => false,
-        None => true,
+fn may_show_offset(pattern: &Expr) -> bool {
+    match pattern {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) => {
+            Pattern::compile(text).is_ok_and(|pattern| pattern.shows_offset())
+        }
+        Expr::Literal(..) => false,
+        Expr::ScalarFunction(call) if call.func.name() == "$weekday_pattern" => call.args.iter().any(may_show_offset),
+        _ => true,
     }
 }
 

@@ -5,10 +5,11 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Cast, lit};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, CastKind};
-use weir_functions::types;
+use weir_functions::types::{self, Arithmetic};
 use weir_types::Result;
 
 use super::context::{Context, Value};
+use super::lengths;
 use crate::error::{invalid, unsupported};
 use crate::relations::Column;
 use crate::syntax::data_type;
@@ -31,9 +32,15 @@ impl Context<'_> {
                 return Err(unsupported(self.at, "this form of cast", "Write CAST(x AS type) or TRY_CAST(x AS type)."));
             }
         };
-        let (target, digits) = data_type::cast_target(data_type, self.at)?;
+        if matches!(expr, ast::Expr::Value(_)) && data_type.to_string().eq_ignore_ascii_case("INTERVAL") {
+            return self.interval_with_units(expr);
+        }
+        let target = data_type::cast_type(data_type, self.at)?;
         let value = self.bind(expr)?;
-        let from = value.data_type.clone();
+        let (from, own_digits) = (value.data_type.clone(), self.fewer_digits(Some(expr), &value));
+        if from.is_signed_integer() && matches!(target.data_type, DataType::Duration(_) | DataType::Interval(_)) {
+            return self.as_interval(value, data_type, &target.data_type);
+        }
         let cast = if from == target.data_type && target.length.is_none() {
             value
         } else if !castable(&from, &target.data_type) {
@@ -44,9 +51,12 @@ impl Context<'_> {
         } else {
             self.convert(value, &target.data_type, attempt)?
         };
-        let cast = match digits {
+        let cast = match (target.digits, own_digits) {
+            (_, Some(digits)) if target.data_type == DataType::Utf8 => {
+                Value { expr: self.udf("$cut_zeros", vec![cast.expr, lit(digits as i32)])?, ..cast }
+            }
             // Its unit has room for more.
-            Some(digits) if digits < types::precision(&target.data_type) => {
+            (Some(digits), _) if digits < types::precision(&target.data_type) => {
                 Value { expr: self.udf("$cut_time", vec![cast.expr, lit(i32::from(digits))])?, ..cast }
             }
             _ => cast,
@@ -58,6 +68,27 @@ impl Context<'_> {
         let nullable = cast.nullable;
         let fitted = self.udf("$fit", vec![cast.expr, lit(length as i32), lit(padded)])?;
         Ok(Value::new(fitted, target.data_type, nullable))
+    }
+
+    /// An integer as an interval. As in Flink, only a literal counts the unit that is named: all else counts milliseconds or months.
+    fn as_interval(self, count: Value, declared: &ast::DataType, target: &DataType) -> Result<Value> {
+        const UNITS: [(&str, i64); 6] = [
+            ("YEAR", 12),
+            ("MONTH", 1),
+            ("DAY", 86_400_000),
+            ("HOUR", 3_600_000),
+            ("MINUTE", 60_000),
+            ("SECOND", 1000),
+        ];
+        let declared = declared.to_string().to_uppercase();
+        // Of `DAY TO HOUR` the last one counts.
+        let unit = UNITS.iter().rfind(|(unit, _)| declared.contains(unit)).filter(|_| count.as_literal().is_some());
+        let unit = unit.map_or(1, |(_, size)| *size);
+        let one = match target {
+            DataType::Duration(_) => ScalarValue::DurationMillisecond(Some(unit)),
+            _ => ScalarValue::IntervalYearMonth(Some(unit as i32)),
+        };
+        self.arithmetic_of(Arithmetic::Multiply, Value::literal(one), count)
     }
 
     /// A value whose texts and bytes are as long as the type says that they are parts of.
@@ -157,12 +188,13 @@ impl Context<'_> {
                 error
             });
         }
-        let value = self.cast(value, &target.data_type)?;
+        if !target.nullable && value.as_literal().is_some_and(ScalarValue::is_null) {
+            return Err(invalid(self.at, format!("column {} of the table is NOT NULL", target.name)));
+        }
+        let own = lengths::of(None, &value, self.scope.columns);
+        let value = self.fitted(self.cast(value, &target.data_type)?, own, target.length)?;
         if target.nullable || !value.nullable {
             return Ok(Value { nullable: target.nullable, ..value });
-        }
-        if value.as_literal().is_some_and(ScalarValue::is_null) {
-            return Err(invalid(self.at, format!("column {} of the table is NOT NULL", target.name)));
         }
         let checked = self.udf("$not_null", vec![value.expr, lit(target.name.as_str())])?;
         Ok(Value::new(checked, target.data_type.clone(), false))

@@ -67,7 +67,12 @@ impl Context<'_> {
         }
         let every_other = |from: usize| values.iter().skip(from).step_by(2).cloned().collect::<Vec<Value>>();
         let (keys, key) = self.unify(every_other(0), "MAP")?;
-        let (values, value) = self.unify(every_other(1), "MAP")?;
+        let (mut values, mut value) = self.unify(every_other(1), "MAP")?;
+        // NULLs alone beside texts are texts, as in Flink.
+        if (&key, &value) == (&DataType::Utf8, &DataType::Null) {
+            value = DataType::Utf8;
+            values = values.into_iter().map(|null| self.cast(null, &value)).collect::<Result<_>>()?;
+        }
         if key == DataType::Null {
             return Err(invalid(self.at, "a key of a MAP is NULL"));
         }

@@ -45,7 +45,10 @@ impl Context<'_> {
             ("$JSON_ARRAY", [nulls, elements @ ..]) => self.constructed("$json_elements", nulls, elements, 1)?,
             // A value as it stands in JSON.
             ("$JSON_TEXT", [value]) if makes_json(value) => self.bind(value)?,
-            ("$JSON_TEXT" | "JSON_STRING", [value]) => self.call("$json_text", vec![self.bind(value)?])?,
+            ("$JSON_TEXT" | "JSON_STRING", [value]) => match self.bind(value)? {
+                null if null.data_type == DataType::Null => self.cast(null, &DataType::Utf8)?,
+                value => self.call("$json_text", vec![value])?,
+            },
             _ => return Ok(None),
         };
         Ok(Some(value))

@@ -22,6 +22,7 @@ impl Context<'_> {
             }
             ast::Value::SingleQuotedString(text)
             | ast::Value::NationalStringLiteral(text)
+            | ast::Value::EscapedStringLiteral(text)
             | ast::Value::UnicodeStringLiteral(text) => ScalarValue::Utf8(Some(text.clone())),
             ast::Value::Boolean(value) => ScalarValue::Boolean(Some(*value)),
             ast::Value::Null => ScalarValue::Null,
@@ -75,6 +76,17 @@ impl Context<'_> {
         let one = literal(&ast::Interval { value: Box::new(one), ..interval.clone() })?;
         self.arithmetic_of(Arithmetic::Multiply, one, self.bind(&interval.value)?)
     }
+
+    /// `'90 days'::INTERVAL`
+    pub(super) fn interval_with_units(self, text: &ast::Expr) -> Result<Value> {
+        self.interval(&ast::Interval {
+            value: Box::new(text.clone()),
+            leading_field: None,
+            leading_precision: None,
+            last_field: None,
+            fractional_seconds_precision: None,
+        })
+    }
 }
 
 /// INT, BIGINT, DECIMAL or DOUBLE, as Flink types a number.
@@ -92,11 +104,11 @@ fn number(text: &str) -> Option<ScalarValue> {
         }
     }
     let digits = format!("{whole}{fraction}");
-    let significant = digits.trim_start_matches('0').len();
-    let precision = significant.max(fraction.len()).max(1);
-    if precision > usize::from(types::DECIMAL_PRECISION_MAX) {
+    if digits.trim_start_matches('0').len().max(fraction.len()) > usize::from(types::DECIMAL_PRECISION_MAX) {
         return None;
     }
+    // Zeros before the first digit count, too.
+    let precision = digits.len().min(usize::from(types::DECIMAL_PRECISION_MAX));
     Some(ScalarValue::Decimal128(Some(digits.parse().ok()?), precision as u8, fraction.len() as i8))
 }
 
@@ -168,7 +180,12 @@ fn with_units(text: &str, opposite: bool) -> Option<IntervalValue> {
     for pair in words.chunks(2) {
         let [count, unit] = pair else { return None };
         let (count, unit) = (count.parse::<i64>().ok()?, unit.to_lowercase());
-        let unit = unit.strip_suffix('s').unwrap_or(&unit);
+        let unit = match unit.strip_suffix('s').unwrap_or(&unit) {
+            "mon" => "month",
+            "min" => "minute",
+            "sec" => "second",
+            unit => unit,
+        };
         match (unit, UNITS.iter().find(|(known, _)| *known == unit)) {
             (_, Some((_, size))) => millis = millis.checked_add(count.checked_mul(*size)?)?,
             ("month", _) => months = months.checked_add(i32::try_from(count).ok()?)?,

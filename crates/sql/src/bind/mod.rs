@@ -12,11 +12,14 @@ pub(crate) mod group_window;
 pub(crate) mod grouping;
 mod json;
 mod lag;
+mod legacy;
+pub(crate) mod lengths;
 pub(crate) mod literal;
 pub(crate) mod navigation;
 mod operators;
 pub(crate) mod over;
 mod predicates;
+mod respelled;
 mod scope;
 mod special;
 
@@ -39,6 +42,7 @@ use weir_types::Result;
 pub(crate) use context::{
     Context, GroupKey, GroupWindow, Grouping, OverCall, OverFunction, Overs, Value, placeholder_index,
 };
+pub(crate) use predicates::malformed_pattern;
 pub(crate) use scope::{Relation, Scope};
 
 /// Deepest nesting of an expression: what evaluates it walks it recursively on an ordinary stack.
@@ -185,6 +189,9 @@ impl<'a> Context<'a> {
     fn identifier(self, name: &Ident) -> Result<Value> {
         if let Some(index) = self.find(&name.value)? {
             return Ok(self.column(index));
+        }
+        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("UNKNOWN") {
+            return Ok(Value::literal(ScalarValue::Boolean(None)));
         }
         if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("PI") {
             return self.call("pi", Vec::new());

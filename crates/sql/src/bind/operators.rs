@@ -111,11 +111,13 @@ impl Context<'_> {
         if types::is_numeric(&left.data_type) && types::is_numeric(&right.data_type) {
             let is_decimal = |value: &Value| matches!(value.data_type, DataType::Decimal128(..));
             let exact = types::is_exact(&left.data_type) && types::is_exact(&right.data_type);
-            return if exact && (is_decimal(&left) || is_decimal(&right)) {
-                self.decimal_arithmetic(op, left, right)
-            } else {
-                self.plain_arithmetic(op, left, right)
-            };
+            if !exact || !(is_decimal(&left) || is_decimal(&right)) {
+                return self.plain_arithmetic(op, left, right);
+            }
+            let (divisor, result) = (right.data_type.clone(), self.decimal_arithmetic(op, left, right)?);
+            // The remainder of whole numbers has the divisor's type, as that of integers has.
+            let is_whole = op == Arithmetic::Modulo && matches!(result.data_type, DataType::Decimal128(_, 0));
+            return if is_whole { self.cast(result, &divisor) } else { Ok(result) };
         }
         match (op, &left.data_type, &right.data_type) {
             (Arithmetic::Add | Arithmetic::Subtract, from, DataType::Duration(_) | DataType::Interval(_))
@@ -143,6 +145,10 @@ impl Context<'_> {
                 self.months(right, left)
             }
             // As in other databases: days, or the time between.
+            (Arithmetic::Add | Arithmetic::Subtract, DataType::Date32, days) if days.is_signed_integer() => {
+                let days = self.scaled(Value::literal(ScalarValue::DurationMillisecond(Some(86_400_000))), right)?;
+                self.shift(op, left, days)
+            }
             (Arithmetic::Subtract, DataType::Date32, DataType::Date32) => {
                 self.call("$timestamp_diff", vec![Value::literal(ScalarValue::from("DAY")), right, left])
             }
@@ -186,7 +192,7 @@ impl Context<'_> {
         Ok(Value::new(expr, target.clone(), value.nullable))
     }
 
-    fn decimal_arithmetic(self, op: Arithmetic, left: Value, right: Value) -> Result<Value> {
+    pub(super) fn decimal_arithmetic(self, op: Arithmetic, left: Value, right: Value) -> Result<Value> {
         let as_decimal = |value: Value| match types::decimal_of(&value.data_type) {
             Some((precision, scale)) => self.cast(value, &DataType::Decimal128(precision, scale)),
             None => Ok(value),
@@ -259,14 +265,10 @@ impl Context<'_> {
 
     /// An interval of months times an integer.
     fn months(self, interval: Value, factor: Value) -> Result<Value> {
-        let Some(ScalarValue::IntervalYearMonth(Some(months))) = interval.as_literal() else {
-            return Err(unsupported(
-                self.at,
-                "multiplying an interval that is no literal",
-                "Write n * INTERVAL '1' MONTH.",
-            ));
+        let months = match interval.as_literal() {
+            Some(ScalarValue::IntervalYearMonth(months)) => Value::literal(ScalarValue::Int32(*months)),
+            _ => self.call("$month_count", vec![interval])?,
         };
-        let months = Value::literal(ScalarValue::Int32(Some(*months)));
         let product = self.arithmetic_of(Arithmetic::Multiply, factor, months)?;
         self.call("$months", vec![self.cast(product, &DataType::Int32)?])
     }
@@ -323,8 +325,10 @@ impl Context<'_> {
             let right = parse(right, &left.data_type)?;
             return Ok((left, right));
         }
-        // A text beside a number or a BOOLEAN is read as one.
-        let reads_text = |value: &Value| types::is_numeric(&value.data_type) || value.data_type == DataType::Boolean;
+        // A text beside a number, a time or a BOOLEAN is read as one.
+        let reads_text = |Value { data_type, .. }: &Value| {
+            types::is_numeric(data_type) || types::is_temporal(data_type) || *data_type == DataType::Boolean
+        };
         if left.data_type == DataType::Utf8 && reads_text(&right) {
             return Ok((self.cast(left, &right.data_type)?, right));
         }
@@ -417,14 +421,7 @@ impl Context<'_> {
         let subject = self.cast(subject, &DataType::Utf8)?;
         let pattern = self.cast(pattern, &DataType::Utf8)?;
         let nullable = subject.nullable || pattern.nullable;
-        let escape = match escape.map(|escape| &escape.value) {
-            None => None,
-            Some(ast::Value::SingleQuotedString(text)) if text.chars().count() == 1 => text.chars().next(),
-            Some(other) => {
-                return Err(invalid(self.at, format!("{other} is not an escape character"))
-                    .with_hint("ESCAPE takes one character: LIKE 'a!%b' ESCAPE '!'."));
-            }
-        };
+        let escape = self.escape(escape)?;
         // Arrow escapes with a backslash, always; Flink only with the character that is named.
         let pattern = match pattern.as_literal() {
             Some(ScalarValue::Utf8(Some(text))) => {

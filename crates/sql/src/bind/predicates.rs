@@ -8,7 +8,22 @@ use weir_types::Result;
 
 use super::context::{Context, Value};
 use super::json::plain;
-use crate::error::{invalid, refuse_if, start, unsupported};
+use crate::error::{invalid, start, unsupported};
+use crate::syntax::clauses::arguments;
+
+/// What the user is told of a call whose regular expression is none: as in Flink, that is no error.
+pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
+    let ast::Expr::Function(call) = expr else { return None };
+    let name = call.name.to_string().to_uppercase();
+    let ast::Expr::Value(pattern) = *arguments(call).get(1).filter(|_| name.starts_with("REGEXP"))? else {
+        return None;
+    };
+    let ast::Value::SingleQuotedString(text) = &pattern.value else { return None };
+    let (line, result) = (pattern.span.start.line, if name == "REGEXP" { "FALSE" } else { "NULL" });
+    let is_malformed = !weir_functions::check_regex(text).ok()?;
+    is_malformed
+        .then(|| format!("line {line}: '{text}' is no regular expression, so {name} is {result} for every text"))
+}
 
 impl Context<'_> {
     pub(super) fn similar(
@@ -18,9 +33,20 @@ impl Context<'_> {
         escape: Option<&ast::ValueWithSpan>,
         negated: bool,
     ) -> Result<Value> {
-        refuse_if(escape.is_some(), self.at, "ESCAPE with SIMILAR TO", "Put the character in brackets: [%].")?;
-        let value = self.call("$similar", vec![self.bind(expr)?, self.bind(pattern)?])?;
+        let mut arguments = vec![self.bind(expr)?, self.bind(pattern)?];
+        arguments.extend(self.escape(escape)?.map(|escape| Value::literal(escape.to_string().into())));
+        let value = self.call("$similar", arguments)?;
         Ok(if negated { Value { expr: Expr::Not(Box::new(value.expr)), ..value } } else { value })
+    }
+
+    /// The character of `ESCAPE '!'`.
+    pub(super) fn escape(self, escape: Option<&ast::ValueWithSpan>) -> Result<Option<char>> {
+        match escape.map(|escape| &escape.value) {
+            None => Ok(None),
+            Some(ast::Value::SingleQuotedString(text)) if text.chars().count() == 1 => Ok(text.chars().next()),
+            Some(other) => Err(invalid(self.at, format!("{other} is not an escape character"))
+                .with_hint("ESCAPE takes one character: LIKE 'a!%b' ESCAPE '!'.")),
+        }
     }
 
     /// Says before the job runs what is wrong with a pattern that is a literal.
@@ -28,8 +54,7 @@ impl Context<'_> {
         let Some(ast::Expr::Value(pattern)) = args.get(1) else { return Ok(()) };
         let ast::Value::SingleQuotedString(text) = &pattern.value else { return Ok(()) };
         let (checked, hint) = if name.starts_with("REGEXP") {
-            let hint = "Patterns have no look-around, no back-references and no possessive quantifiers here.";
-            (weir_functions::check_regex(text), hint)
+            (weir_functions::check_regex(text).map(drop), "Write it without what is named.")
         } else {
             let hint = "Patterns are those of Java: 'yyyy-MM-dd HH:mm:ss'.";
             (weir_functions::check_time_pattern(name, text), hint)

@@ -88,7 +88,7 @@ impl Context<'_> {
     pub(super) fn ceil_or_floor(self, name: &str, expr: &ast::Expr, field: &CeilFloorKind) -> Result<Value> {
         let value = self.bind(expr)?;
         match field {
-            CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => self.call(name, vec![value]),
+            CeilFloorKind::DateTimeField(DateTimeField::NoDateTime) => self.whole(name, value),
             CeilFloorKind::DateTimeField(unit) => {
                 let unit = self.unit(&unit.to_string())?;
                 if types::is_instant(&value.data_type) {
@@ -100,6 +100,12 @@ impl Context<'_> {
                 Err(unsupported(self.at, format!("{name} with a scale"), "Use ROUND or TRUNCATE."))
             }
         }
+    }
+
+    /// CEIL or FLOOR of a number. That of a DECIMAL has as many digits, all before the point.
+    pub(super) fn whole(self, name: &str, number: Value) -> Result<Value> {
+        let DataType::Decimal128(precision, _) = number.data_type else { return self.call(name, vec![number]) };
+        self.cast(self.call(name, vec![number])?, &DataType::Decimal128(precision, 0))
     }
 
     pub(super) fn trim(
@@ -171,7 +177,11 @@ impl Context<'_> {
                 let index = self.call_argument(index, &key)?;
                 Ok(Value::new(self.udf("$map_value", vec![value.expr, index.expr])?, data_type, true))
             }
-            DataType::Struct(_) => match index.as_literal() {
+            DataType::Struct(fields) => match index.as_literal() {
+                Some(ScalarValue::Int32(Some(place @ 1..))) if *place as usize <= fields.len() => {
+                    let name = fields[*place as usize - 1].name().clone();
+                    self.field(value, &name)
+                }
                 Some(ScalarValue::Utf8(Some(name))) => self.field(value, &name.clone()),
                 _ => Err(invalid(self.at, "a ROW's field is named").with_hint("Write row.field.")),
             },

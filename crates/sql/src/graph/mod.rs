@@ -7,6 +7,7 @@ mod placed;
 mod scan;
 mod schema;
 mod spec;
+mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use spec::{
 /// Builds the graph of a job.
 pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> Result<JobGraph> {
     simplify_calcs(&mut nodes)?;
+    nodes.iter().try_for_each(watermarks::check)?;
     prune_windows(&mut nodes);
     let mut scans = BTreeMap::new();
     for index in 0..nodes.len() {

@@ -292,6 +292,7 @@ impl Conditions {
         for condition in predicate.into_iter().flat_map(conjuncts) {
             let (left, right) = (!join.kind.pads(1), !join.kind.pads(0) && !versions);
             match Reads::of(&condition, width) {
+                _ if weir_functions::reads_watermark(&condition) => above.push(condition),
                 Reads::Left if left => inputs[0].push(condition),
                 Reads::Right if right => inputs[1].push(of_right(&condition, width)),
                 _ if join.kind == JoinKind::Inner => pairs.push(condition),

@@ -11,6 +11,7 @@ use crate::relations::{Column, Role};
 use crate::show;
 use crate::syntax::data_type::SqlType;
 use crate::syntax::places::{Places, prefix};
+use crate::syntax::temporary::swap;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert};
 use crate::tables::{Entry, Written, create};
 
@@ -28,6 +29,19 @@ impl Planner<'_> {
 
     fn declare(&mut self, definition: &CreateTable, at: Location) -> Result<()> {
         let table = create::create(definition, at, self.time_zone())?;
+        if let Some((Ident { value: column, span, .. }, _)) =
+            definition.watermark.as_ref().filter(|_| definition.has_source_watermark())
+        {
+            self.catalog.remark(format!(
+                "line {}: connector '{}' has no watermarks of its own, so {column} is no event time; for windows write WATERMARK FOR \
+                {column} AS {column} - INTERVAL '5' SECOND",
+                span.start.line,
+                table.kind()
+            ));
+        }
+        if let Some(at) = definition.distributed {
+            self.catalog.remark(format!("line {}: DISTRIBUTED has no effect: no connector has buckets", at.line));
+        }
         let written = Written { text: show::definition(definition, false), shown: show::definition(definition, true) };
         self.catalog.written.insert(table.name.clone(), written);
         self.catalog.entries.insert(table.name.clone(), Entry::table(table)?);
@@ -41,6 +55,12 @@ impl Planner<'_> {
         }
         self.catalog.entries.remove(&old.value);
         self.declare(table, at)
+    }
+
+    /// Hides what a name stands for, and shows what was hidden under it.
+    pub(super) fn swap(&mut self, name: &str) {
+        swap(name, &mut self.catalog.entries, &mut self.hidden.entries);
+        swap(name, &mut self.catalog.written, &mut self.hidden.written);
     }
 
     /// `ALTER VIEW from RENAME TO to`
@@ -68,6 +88,7 @@ impl Planner<'_> {
                 .with_hint("DROP its tables first, or write CASCADE."));
         }
         self.catalog.entries.retain(|table, _| !own(table));
+        self.hidden.entries.retain(|table, _| !own(table));
         self.catalog.places = places.clone();
         Ok(())
     }
@@ -177,6 +198,7 @@ fn columns_as_selected(
                 data_type: column.data_type.clone(),
                 nullable: column.nullable,
                 length: None,
+                digits: None,
                 is_multiset: column.role == Role::Multiset,
             }),
         }),

@@ -12,7 +12,7 @@ use super::binder::{Binder, Source};
 use crate::bind::aggregates::is_aggregate;
 use crate::bind::{Context, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
-use crate::relations::{Column, Role, column, column_index, columns_of, substitute};
+use crate::relations::{Column, Role, column, columns_of, substitute};
 use crate::syntax::clauses::unit_of_difference;
 use crate::syntax::data_type::{NESTED_MAX, nesting};
 
@@ -167,7 +167,8 @@ impl Item<'_> {
         }
         let role = Role::of(&value.expr, input);
         let (data_type, nullable) = (value.data_type.clone(), value.nullable);
-        let length = column_index(&value.expr).and_then(|index| input[index].length);
+        let written = if let ItemExpr::Ast(expr) = self.expr { Some(expr) } else { None };
+        let length = crate::bind::lengths::of(written, value, input);
         Ok(Column { name, data_type, nullable, role, length, at: Some(self.at), weight: weight.max(1) })
     }
 }

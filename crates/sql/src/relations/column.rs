@@ -80,7 +80,7 @@ pub(crate) struct Column {
     pub(crate) data_type: DataType,
     pub(crate) nullable: bool,
     pub(crate) role: Role,
-    /// Longest text or bytes, where its table says so, and whether all are so long. Only TYPEOF asks for it.
+    /// Longest text or bytes, where its table says so, and whether all are so long; of a TIMESTAMP, the digits of a second.
     pub(crate) length: Option<(u32, bool)>,
     /// Where the script computes it, for messages.
     pub(crate) at: Option<Location>,

@@ -89,7 +89,10 @@ pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>>
         return Ok(rel);
     }
     if let Kind::Join(join) = &rel.kind {
-        return join.filtered(conditions.iter().flat_map(conjuncts).collect());
+        // Before the join, event time has come further.
+        let (behind, within): (Vec<_>, _) =
+            conditions.iter().flat_map(conjuncts).partition(weir_functions::reads_watermark);
+        return if behind.is_empty() { join.filtered(within) } else { calc(join.filtered(within)?, behind) };
     }
     if let Kind::Each { input, each } = &rel.kind
         && gives_pairs(input)

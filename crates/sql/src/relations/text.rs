@@ -73,7 +73,8 @@ fn function(function: &str, args: &[Expr], name: &dyn Fn(usize) -> String) -> St
             format!("{cast}({} AS {})", of(value), types::name(&target.data_type()))
         }
         // The type that is named has room for more digits, or longer texts, than are left.
-        ("$cut_time" | "$fit_parts", [value, _]) => of(value),
+        ("$cut_time" | "$cut_zeros" | "$fit_parts", [value, _]) => of(value),
+        ("$weekday_pattern", [pattern]) => of(pattern),
         // State that is kept under the names of these expressions was named when they had this form.
         ("$floor_instant" | "$ceil_instant", [unit, time, zone]) => {
             let name = if function == "$floor_instant" { "FLOOR_TIME" } else { "CEIL_TIME" };

@@ -1,6 +1,8 @@
 //! Functions and predicates whose arguments have words of their own (`JSON_VALUE(t, '$.a' DEFAULT 0 ON EMPTY)`, `x IS JSON`,
 //! `MAP['a', 1]`), read as calls with plain arguments, whose names begin with `$`: nobody can write such a name.
 
+mod json;
+
 use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{
     self, BinaryOperator, CaseWhen, CastKind, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentList,
@@ -12,6 +14,7 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Span, Token};
 
 use super::reader::is_word;
+use json::{is_json, json_array, json_arrayagg, json_exists, json_object, json_objectagg, json_query, json_value};
 
 type Parsed<T = Expr> = Result<T, ParserError>;
 
@@ -21,6 +24,11 @@ pub(crate) fn prefix(parser: &mut Parser) -> Option<Parsed> {
     let is = |parser: &Parser, word: &str| is_word(parser.peek_token_ref(), word);
     if is(parser, "MAP") && opens(parser, Token::LBracket) {
         return Some(map(parser));
+    }
+    if words(parser, &["TIMESTAMP", "WITH", "LOCAL", "TIME", "ZONE"]) {
+        let data_type = ast::DataType::Custom(ObjectName::from(vec![Ident::new("TIMESTAMP_LTZ")]), Vec::new());
+        let literal = |value| Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false });
+        return Some(parser.parse_value().map(literal));
     }
     if is(parser, "CASE") {
         return Some(case(parser));
@@ -90,7 +98,7 @@ pub(crate) fn infix(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
     if words(parser, &["NOT", "BETWEEN", "SYMMETRIC"]) {
         return Some(symmetric(parser, left, span).map(not));
     }
-    None
+    quantified(parser, left)
 }
 
 fn words(parser: &mut Parser, wanted: &[&str]) -> bool {
@@ -117,7 +125,7 @@ fn null(span: Span) -> Expr {
     Expr::Value(Value::Null.with_span(span))
 }
 
-fn call(name: &str, span: Span, args: Vec<Expr>) -> Expr {
+pub(super) fn call(name: &str, span: Span, args: Vec<Expr>) -> Expr {
     let args = args.into_iter().map(|arg| FunctionArg::Unnamed(FunctionArgExpr::Expr(arg))).collect();
     Expr::Function(ast::Function {
         name: ObjectName::from(vec![Ident::with_span(span, name)]),
@@ -129,6 +137,57 @@ fn call(name: &str, span: Span, args: Vec<Expr>) -> Expr {
         over: None,
         within_group: Vec::new(),
     })
+}
+
+/// The arguments of a call that are expressions without a name.
+pub(crate) fn arguments(function: &ast::Function) -> Vec<&Expr> {
+    fn plain(argument: &FunctionArg) -> Option<&Expr> {
+        match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+            _ => None,
+        }
+    }
+    match &function.args {
+        FunctionArguments::List(list) => list.args.iter().filter_map(plain).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// `x > ALL (1, 2)`, `x = ANY (…)` of values, if that is next: a comparison with each of them.
+fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
+    let op = match parser.peek_token_ref().token {
+        Token::Eq => BinaryOperator::Eq,
+        Token::Neq => BinaryOperator::NotEq,
+        Token::Lt => BinaryOperator::Lt,
+        Token::LtEq => BinaryOperator::LtEq,
+        Token::Gt => BinaryOperator::Gt,
+        Token::GtEq => BinaryOperator::GtEq,
+        _ => return None,
+    };
+    let is = |place, words: &[&str]| words.iter().any(|word| is_word(parser.peek_nth_token_ref(place), word));
+    let opens = |place: &usize| parser.peek_nth_token_ref(*place).token == Token::LParen;
+    if !is(1, &["ALL", "ANY", "SOME"]) || !opens(&2) {
+        return None;
+    }
+    if is((3..).find(|place| !opens(place))?, &["SELECT", "WITH", "VALUES", "TABLE"]) {
+        return None;
+    }
+    let joint = if is(1, &["ALL"]) { BinaryOperator::And } else { BinaryOperator::Or };
+    (0..3).for_each(|_| parser.advance_token());
+    let binary = |left, op: &BinaryOperator, right| Expr::BinaryOp {
+        left: Box::new(left),
+        op: op.clone(),
+        right: Box::new(right),
+    };
+    let compared = |parser: &mut Parser| {
+        let mut all = binary(left.clone(), &op, parser.parse_expr()?);
+        while parser.consume_token(&Token::Comma) {
+            all = binary(all, &joint, binary(left.clone(), &op, parser.parse_expr()?));
+        }
+        parser.expect_token(&Token::RParen)?;
+        Ok(Expr::Nested(Box::new(all)))
+    };
+    Some(compared(parser))
 }
 
 /// `MAP[key, value, …]`
@@ -149,8 +208,9 @@ fn cast(parser: &mut Parser, kind: CastKind) -> Parsed {
     let expr = Box::new(parser.parse_expr()?);
     expect(parser, &["AS"])?;
     let begins = |word: &&str| is_word(parser.peek_token_ref(), word);
-    // `TIMESTAMP WITH LOCAL TIME ZONE` is no type to sqlparser, but `TIMESTAMP(3)` is.
-    let has_zone = begins(&"TIMESTAMP") && is_word(parser.peek_nth_token_ref(1), "WITH");
+    // `TIMESTAMP[(3)] WITH LOCAL TIME ZONE` is no type to sqlparser.
+    let has_zone =
+        begins(&"TIMESTAMP") && [1, 4].into_iter().any(|place| is_word(parser.peek_nth_token_ref(place), "WITH"));
     let is_unknown = has_zone || ["ROW", "ARRAY", "MAP", "MULTISET", "INTERVAL"].iter().any(begins);
     let mut data_type = if is_unknown { nested_type(parser)? } else { parser.parse_data_type()? };
     // `INT ARRAY` is `ARRAY<INT>`.
@@ -329,7 +389,11 @@ fn like_in_any_case(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     let pattern = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Like))?;
     let lower = |expr: Expr| Box::new(call("lower", expr.span(), vec![expr]));
     let (expr, pattern) = (lower(left.clone()), lower(pattern));
-    Ok(Expr::Like { negated, any: false, expr, pattern, escape_char: None })
+    let mut escape_char = parser.parse_escape_char()?;
+    if let Some(Value::SingleQuotedString(escape)) = escape_char.as_mut().map(|escape| &mut escape.value) {
+        *escape = escape.to_lowercase();
+    }
+    Ok(Expr::Like { negated, any: false, expr, pattern, escape_char })
 }
 
 /// `x BETWEEN SYMMETRIC a AND b`
@@ -345,173 +409,4 @@ fn symmetric(parser: &mut Parser, left: &Expr, span: Span) -> Parsed {
 fn distinct_from(parser: &mut Parser, left: &Expr, compared: fn(Box<Expr>, Box<Expr>) -> Expr) -> Parsed {
     let right = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Eq))?;
     Ok(compared(Box::new(left.clone()), Box::new(right)))
-}
-
-fn is_json(parser: &mut Parser, left: &Expr, span: Span) -> Expr {
-    let kinds = ["VALUE", "SCALAR", "ARRAY", "OBJECT"];
-    let kind = kinds.into_iter().find(|kind| words(parser, &[kind])).unwrap_or("VALUE");
-    call("$is_json", span, vec![left.clone(), text(kind, span)])
-}
-
-/// A text and a path.
-fn document(parser: &mut Parser) -> Parsed<Vec<Expr>> {
-    let document = parser.parse_expr()?;
-    parser.expect_token(&Token::Comma)?;
-    Ok(vec![document, parser.parse_expr()?])
-}
-
-/// `RETURNING type`, as a NULL of that type; STRING if it is missing.
-fn returning(parser: &mut Parser, span: Span) -> Parsed {
-    let data_type = if words(parser, &["RETURNING"]) { parser.parse_data_type()? } else { ast::DataType::String(None) };
-    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(null(span)), data_type, array: false, format: None })
-}
-
-/// What `ON EMPTY` and `ON ERROR` say: for each a word, and a default if the word is `DEFAULT`.
-struct Behaviours {
-    empty: (&'static str, Option<Expr>),
-    error: (&'static str, Option<Expr>),
-}
-
-fn behaviours(parser: &mut Parser, known: &[&'static str], otherwise: &'static str) -> Parsed<Behaviours> {
-    let mut found = Behaviours { empty: (otherwise, None), error: (otherwise, None) };
-    while parser.peek_token_ref().token != Token::RParen {
-        let is_known = |word: &&&'static str| {
-            let parts: Vec<&str> = word.split(' ').collect();
-            words(parser, &parts)
-        };
-        let Some(word) = known.iter().find(is_known).copied() else {
-            return parser.expected_ref(&format!("{} or )", known.join(", ")), parser.peek_token_ref());
-        };
-        let default = if word == "DEFAULT" { Some(parser.parse_expr()?) } else { None };
-        if words(parser, &["ON", "EMPTY"]) {
-            found.empty = (word, default);
-        } else {
-            expect(parser, &["ON", "ERROR"])?;
-            found.error = (word, default);
-        }
-    }
-    parser.expect_token(&Token::RParen)?;
-    Ok(found)
-}
-
-fn json_value(parser: &mut Parser, span: Span) -> Parsed {
-    let mut args = document(parser)?;
-    args.push(returning(parser, span)?);
-    let Behaviours { empty, error } = behaviours(parser, &["NULL", "ERROR", "DEFAULT"], "NULL")?;
-    for (word, default) in [empty, error] {
-        args.extend([text(word, span), default.unwrap_or_else(|| null(span))]);
-    }
-    Ok(call("$json_value", span, args))
-}
-
-fn json_query(parser: &mut Parser, span: Span) -> Parsed {
-    let mut args = document(parser)?;
-    args.push(returning(parser, span)?);
-    let mut wrapper = "WITHOUT";
-    if words(parser, &["WITHOUT"]) || words(parser, &["WITH"]) {
-        let with = is_word(parser.get_current_token(), "WITH");
-        if words(parser, &["CONDITIONAL"]) {
-            wrapper = "CONDITIONAL";
-        } else if words(parser, &["UNCONDITIONAL"]) || with {
-            wrapper = "UNCONDITIONAL";
-        }
-        words(parser, &["ARRAY"]);
-        expect(parser, &["WRAPPER"])?;
-    }
-    let known = ["NULL", "EMPTY ARRAY", "EMPTY OBJECT", "ERROR"];
-    let Behaviours { empty, error } = behaviours(parser, &known, "NULL")?;
-    args.extend([text(wrapper, span), text(empty.0, span), text(error.0, span)]);
-    Ok(call("$json_query", span, args))
-}
-
-fn json_exists(parser: &mut Parser, span: Span) -> Parsed {
-    let mut args = document(parser)?;
-    let Behaviours { empty: _, error } = behaviours(parser, &["TRUE", "FALSE", "UNKNOWN", "ERROR"], "FALSE")?;
-    args.push(text(error.0, span));
-    Ok(call("$json_exists", span, args))
-}
-
-/// `{ NULL | ABSENT } ON NULL` and the closing parenthesis, if they are next.
-fn on_null(parser: &mut Parser) -> Parsed<Option<&'static str>> {
-    let found = if words(parser, &["NULL", "ON", "NULL"]) {
-        Some("NULL")
-    } else if words(parser, &["ABSENT", "ON", "NULL"]) {
-        Some("ABSENT")
-    } else {
-        None
-    };
-    if found.is_some() || parser.peek_token_ref().token == Token::RParen {
-        parser.expect_token(&Token::RParen)?;
-        return Ok(Some(found.unwrap_or_default()));
-    }
-    Ok(None)
-}
-
-/// Members up to the closing parenthesis, and what becomes of nulls.
-fn members(
-    parser: &mut Parser,
-    span: Span,
-    default: &'static str,
-    member: impl Fn(&mut Parser) -> Parsed<Vec<Expr>>,
-) -> Parsed<Vec<Expr>> {
-    let mut args = vec![text(default, span)];
-    loop {
-        if let Some(nulls) = on_null(parser)? {
-            if !nulls.is_empty() {
-                args[0] = text(nulls, span);
-            }
-            return Ok(args);
-        }
-        if args.len() > 1 {
-            parser.expect_token(&Token::Comma)?;
-        }
-        args.extend(member(parser)?);
-    }
-}
-
-fn json_object(parser: &mut Parser, span: Span) -> Parsed {
-    let args = members(parser, span, "NULL", |parser| {
-        let (key, value) = json_member(parser)?;
-        Ok(vec![key, value])
-    })?;
-    Ok(call("$json_object", span, args))
-}
-
-/// `[KEY] key VALUE value`, or `key : value`.
-fn json_member(parser: &mut Parser) -> Parsed<(Expr, Expr)> {
-    words(parser, &["KEY"]);
-    let key = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Colon))?;
-    if !parser.consume_token(&Token::Colon) {
-        expect(parser, &["VALUE"])?;
-    }
-    Ok((key, parser.parse_expr()?))
-}
-
-fn concat(left: Expr, right: Expr) -> Expr {
-    Expr::BinaryOp { left: Box::new(left), op: BinaryOperator::StringConcat, right: Box::new(right) }
-}
-
-fn json_objectagg(parser: &mut Parser, span: Span) -> Parsed {
-    let (key, value) = json_member(parser)?;
-    let nulls = on_null(parser)?;
-    let Some(nulls) = nulls else { return parser.expected_ref(")", parser.peek_token_ref()) };
-    let mut value = call("$json_text", span, vec![value]);
-    if nulls != "ABSENT" {
-        value = call("COALESCE", span, vec![value, text("null", span)]);
-    }
-    let member = concat(call("JSON_STRING", span, vec![key]), concat(text(":", span), value));
-    Ok(call("$json_gathered", span, vec![call("ARRAY_AGG", span, vec![member])]))
-}
-
-fn json_arrayagg(parser: &mut Parser, span: Span) -> Parsed {
-    let element = call("$json_text", span, vec![parser.parse_expr()?]);
-    let Some(nulls) = on_null(parser)? else { return parser.expected_ref(")", parser.peek_token_ref()) };
-    let mut joined = vec![call("ARRAY_AGG", span, vec![element]), text(",", span)];
-    joined.extend((nulls == "NULL").then(|| text("null", span)));
-    Ok(concat(text("[", span), concat(call("ARRAY_JOIN", span, joined), text("]", span))))
-}
-
-fn json_array(parser: &mut Parser, span: Span) -> Parsed {
-    let args = members(parser, span, "ABSENT", |parser| Ok(vec![parser.parse_expr()?]))?;
-    Ok(call("$json_array", span, args))
 }

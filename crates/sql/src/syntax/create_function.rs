@@ -4,16 +4,15 @@
 //! Calls are given the function's own name before they are bound, in the syntax tree: their places stay.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use sqlparser::ast::{Expr, Ident, ObjectNamePart, Value, VisitMut, visit_expressions_mut};
+use sqlparser::ast::{Expr, Ident, ObjectNamePart, Value};
 use sqlparser::tokenizer::Location;
 use weir_functions::registry;
 use weir_types::Result;
 
 use super::places::DATABASE;
 use super::reader::Reader;
-use super::statement::{Change, ColumnKind, CreateFunction, CreateTable, DropFunction, Statement, StatementKind};
+use super::statement::{CreateFunction, DropFunction, Statement, StatementKind};
 use crate::error::{invalid, unsupported};
 
 /// Classes of user-defined functions that are built in, with the function's name.
@@ -148,56 +147,18 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
                 places.current().clone_into(&mut calls.database);
             }
             _ if calls.created.is_empty() && calls.database == DATABASE => {}
-            StatementKind::CreateTable(table) => rename_in_table(table, &calls),
-            StatementKind::CreateView(view) => rename(&mut view.query, &calls),
-            StatementKind::Insert(insert) => rename(&mut insert.query, &calls),
-            StatementKind::Explain(inserts) => inserts.iter_mut().for_each(|insert| rename(&mut insert.query, &calls)),
-            StatementKind::Query(query) | StatementKind::ExplainQuery(query) => rename(query, &calls),
-            StatementKind::Drop { .. }
-            | StatementKind::Set { .. }
-            | StatementKind::Reset { .. }
-            | StatementKind::RenameView { .. }
-            | StatementKind::DropDatabase { .. }
-            | StatementKind::Show(_)
-            | StatementKind::Describe(_)
-            | StatementKind::Nothing => {}
-            StatementKind::AlterTable(alter) => {
-                if let Change::Items { items, .. } = &mut alter.change {
-                    rename_in_table(items, &calls);
-                }
-            }
-            StatementKind::ReplaceTable { table, .. } => rename_in_table(table, &calls),
+            kind => kind.each_expression(&mut |expr| rename(expr, &calls)),
         }
     }
     Ok(())
 }
 
-fn rename_in_table(table: &mut CreateTable, calls: &Calls) {
-    for column in &mut table.columns {
-        if let ColumnKind::Computed(expr) = &mut column.kind {
-            rename(expr, calls);
-        }
+fn rename(expr: &mut Expr, calls: &Calls) {
+    let Expr::Function(function) = expr else { return };
+    let [ObjectNamePart::Identifier(name)] = function.name.0.as_mut_slice() else { return };
+    if let Some(builtin) = calls.created.get(&name.value.to_lowercase()) {
+        name.value = (*builtin).to_owned();
+    } else if name.value.eq_ignore_ascii_case("CURRENT_DATABASE") {
+        *expr = Expr::Value(Value::SingleQuotedString(calls.database.clone()).with_span(name.span));
     }
-    if let Some((_, expr)) = &mut table.watermark {
-        rename(expr, calls);
-    }
-    if let Some(query) = &mut table.query {
-        rename(query, calls);
-    }
-}
-
-fn rename(tree: &mut impl VisitMut, calls: &Calls) {
-    // Never breaks off.
-    let _: ControlFlow<()> = visit_expressions_mut(tree, |expr| {
-        let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
-        let [ObjectNamePart::Identifier(name)] = function.name.0.as_mut_slice() else {
-            return ControlFlow::Continue(());
-        };
-        if let Some(builtin) = calls.created.get(&name.value.to_lowercase()) {
-            name.value = (*builtin).to_owned();
-        } else if name.value.eq_ignore_ascii_case("CURRENT_DATABASE") {
-            *expr = Expr::Value(Value::SingleQuotedString(calls.database.clone()).with_span(name.span));
-        }
-        ControlFlow::Continue(())
-    });
 }

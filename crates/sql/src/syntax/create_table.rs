@@ -14,7 +14,8 @@ impl Reader<'_> {
         let name = self.table_name()?;
         let mut table = CreateTable { if_not_exists, ..CreateTable::named(name, self.here()) };
         // Columns may come from another table or from a query.
-        let has_items = ["WITH", "LIKE", "AS", "COMMENT"].iter().all(|word| !self.peek_word(word));
+        let has_items =
+            ["WITH", "LIKE", "AS", "COMMENT", "DISTRIBUTED", "PARTITIONED"].iter().all(|word| !self.peek_word(word));
         if has_items && self.names_alone() {
             table.order = self.identifiers()?;
         } else if has_items {
@@ -34,8 +35,9 @@ impl Reader<'_> {
             table.comment = Some(self.text("the comment's text")?);
         }
         let here = self.here();
-        if self.peek_word("DISTRIBUTED") {
-            return Err(unsupported(here, "DISTRIBUTED BY", "Leave it out."));
+        if self.word("DISTRIBUTED") {
+            self.distribution()?;
+            table.distributed = Some(here);
         }
         if self.word("PARTITIONED") {
             self.expect_word("BY")?;
@@ -56,6 +58,20 @@ impl Reader<'_> {
             }
             _ => Ok(table),
         }
+    }
+
+    /// `[BY [HASH | RANGE] (columns)] [INTO n BUCKETS]`
+    fn distribution(&mut self) -> Result<()> {
+        if self.word("BY") {
+            let _ = self.word("HASH") || self.word("RANGE");
+            self.identifiers()?;
+        }
+        if self.word("INTO") {
+            let buckets = self.parser.parse_literal_uint();
+            self.ok(buckets)?;
+            self.expect_word("BUCKETS")?;
+        }
+        Ok(())
     }
 
     /// Whether the parentheses that open here have names in them, without types.
@@ -153,7 +169,12 @@ impl Reader<'_> {
         };
         let mut written = self.written_since(from);
         let here = self.here();
-        if !matches!(kind, ColumnKind::Computed(_)) && self.words(&["PRIMARY", "KEY"]) {
+        if !matches!(kind, ColumnKind::Computed(_)) && (self.peek_word("CONSTRAINT") || self.peek_word("PRIMARY")) {
+            if self.word("CONSTRAINT") {
+                self.identifier()?;
+            }
+            self.expect_word("PRIMARY")?;
+            self.expect_word("KEY")?;
             self.set_key(table, vec![name.clone()], here)?;
         }
         let here = self.here();

@@ -20,35 +20,58 @@ pub(crate) struct SqlType {
     pub(crate) nullable: bool,
     /// Longest text or bytes, where `VARCHAR(n)`, `CHAR(n)` and the like say so; and whether values are padded to it.
     pub(crate) length: Length,
+    /// How many digits of a second a time has: its unit may have room for more.
+    pub(crate) digits: Option<u8>,
     /// It is a MULTISET, whose type is that of a map.
     pub(crate) is_multiset: bool,
 }
 
-/// The type of a CAST, as sqlparser read it.
-pub(crate) fn cast_type(data_type: &SqlAstType, location: Location) -> Result<SqlType> {
-    parse_type(&data_type.to_string(), location)
+impl SqlType {
+    /// What a column of this type has as its [`length`](crate::relations::Column::length).
+    pub(crate) fn column_length(&self) -> Length {
+        match self.data_type {
+            DataType::Timestamp(..) => self.digits.map(|digits| (u32::from(digits), true)),
+            _ => self.length,
+        }
+    }
 }
 
-/// The same, and how many digits of a second it keeps, if it is a time: its unit may have room for more.
-pub(crate) fn cast_target(data_type: &SqlAstType, location: Location) -> Result<(SqlType, Option<u8>)> {
-    let (sql_type, digits, _) = read_type(&data_type.to_string(), location)?;
-    Ok((sql_type, digits))
+/// The type of a CAST, as sqlparser read it.
+pub(crate) fn cast_type(data_type: &SqlAstType, location: Location) -> Result<SqlType> {
+    parse_type(&written(data_type), location)
+}
+
+/// The text of the type of a CAST, which may have a name that other databases know: `x::text`.
+fn written(data_type: &SqlAstType) -> String {
+    let text = data_type.to_string();
+    let own = match text.as_str() {
+        "TEXT" => "STRING",
+        "BYTEA" => "BYTES",
+        "INT2" => "SMALLINT",
+        "INT4" => "INT",
+        "INT8" => "BIGINT",
+        "REAL" | "FLOAT4" => "FLOAT",
+        "FLOAT8" => "DOUBLE",
+        "TIMESTAMPTZ" => "TIMESTAMP_LTZ",
+        _ => return text,
+    };
+    own.to_owned()
 }
 
 /// How long texts and bytes are within a type of a CAST: one for each, in the order in which it has them.
 pub(crate) fn lengths_within(data_type: &SqlAstType, location: Location) -> Result<Vec<Length>> {
-    Ok(read_type(&data_type.to_string(), location)?.2)
+    Ok(read_type(&data_type.to_string(), location)?.1)
 }
 
 /// Longest text or bytes, and whether values are padded to it; none: as long as they like.
-type Length = Option<(u32, bool)>;
+pub(crate) type Length = Option<(u32, bool)>;
 
 /// A type from its text.
 pub(crate) fn parse_type(text: &str, location: Location) -> Result<SqlType> {
     Ok(read_type(text, location)?.0)
 }
 
-fn read_type(text: &str, location: Location) -> Result<(SqlType, Option<u8>, Vec<Length>)> {
+fn read_type(text: &str, location: Location) -> Result<(SqlType, Vec<Length>)> {
     let unknown = || invalid(location, format!("{text} is not a type")).with_hint(TYPES);
     let tokens = Tokenizer::new(&FlinkDialect, text).tokenize().map_err(|_| unknown())?;
     let mut parser = TypeParser {
@@ -63,8 +86,7 @@ fn read_type(text: &str, location: Location) -> Result<(SqlType, Option<u8>, Vec
     if parser.parser.peek_token_ref().token != Token::EOF {
         return Err(unknown());
     }
-    let digits = parser.digits.filter(|_| types::is_temporal(&sql_type.data_type));
-    Ok((sql_type, digits, parser.lengths))
+    Ok((sql_type, parser.lengths))
 }
 
 /// MAP<key, …>
@@ -90,7 +112,7 @@ struct TypeParser<'a> {
     depth: usize,
     /// Where to place errors, if the tokens have no place of their own.
     place: Option<Location>,
-    /// The precision of the last time.
+    /// The precision of the time at hand.
     digits: Option<u8>,
     /// How long each text is, and each value of bytes.
     lengths: Vec<Length>,
@@ -121,8 +143,12 @@ impl TypeParser<'_> {
         }
         self.depth += 1;
         self.parser.advance_token();
-        let plain = |data_type| SqlType { data_type, nullable: true, length: None, is_multiset: false };
-        let name = word.value.to_uppercase();
+        let plain = |data_type| SqlType { data_type, nullable: true, length: None, digits: None, is_multiset: false };
+        let name = match word.value.to_uppercase().as_str() {
+            "CHAR" | "CHARACTER" if self.word("VARYING") => "VARCHAR".to_owned(),
+            "BINARY" if self.word("VARYING") => "VARBINARY".to_owned(),
+            name => name.to_owned(),
+        };
         let mut sql_type = match name.as_str() {
             "BOOLEAN" | "BOOL" => plain(DataType::Boolean),
             "TINYINT" => plain(DataType::Int8),
@@ -135,9 +161,12 @@ impl TypeParser<'_> {
                 plain(DataType::Float64)
             }
             "DECIMAL" | "DEC" | "NUMERIC" => plain(self.decimal(here)?),
-            "STRING" => plain(DataType::Utf8),
+            // A VARIANT is kept as its JSON.
+            "STRING" | "VARIANT" => plain(DataType::Utf8),
             "VARCHAR" => SqlType { length: self.length(None)?.map(|n| (n, false)), ..plain(DataType::Utf8) },
-            "CHAR" => SqlType { length: self.length(Some(1))?.map(|n| (n, true)), ..plain(DataType::Utf8) },
+            "CHAR" | "CHARACTER" => {
+                SqlType { length: self.length(Some(1))?.map(|n| (n, true)), ..plain(DataType::Utf8) }
+            }
             "BYTES" => plain(DataType::Binary),
             "VARBINARY" => SqlType { length: self.length(None)?.map(|n| (n, false)), ..plain(DataType::Binary) },
             "BINARY" => SqlType { length: self.length(Some(1))?.map(|n| (n, true)), ..plain(DataType::Binary) },
@@ -155,12 +184,13 @@ impl TypeParser<'_> {
                 let counts = map_of(element.data_type().clone(), Field::new("values", DataType::Int32, true));
                 SqlType { is_multiset: true, ..plain(counts) }
             }
-            "RAW" | "VARIANT" => return Err(unsupported(here, format!("the type {name}"), TYPES)),
+            "RAW" => return Err(unsupported(here, format!("the type {name}"), TYPES)),
             _ => return Err(invalid(here, format!("{} is not a type", word.value)).with_hint(TYPES)),
         };
         if matches!(sql_type.data_type, DataType::Utf8 | DataType::Binary) {
             self.lengths.push(sql_type.length);
         }
+        sql_type.digits = self.digits.take();
         self.suffix(&mut sql_type)?;
         self.depth -= 1;
         if self.depth == 0 && nesting(&sql_type.data_type) > NESTED_MAX {
@@ -187,6 +217,7 @@ impl TypeParser<'_> {
                     data_type: DataType::List(Arc::new(element)),
                     nullable: true,
                     length: None,
+                    digits: None,
                     is_multiset: false,
                 };
             } else {

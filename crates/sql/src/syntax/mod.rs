@@ -8,6 +8,7 @@ pub(crate) mod create_function;
 mod create_table;
 pub(crate) mod data_type;
 pub(crate) mod dialect;
+pub(crate) mod legacy;
 pub(crate) mod match_recognize;
 pub(crate) mod places;
 mod reader;
@@ -17,8 +18,10 @@ mod statement;
 pub(crate) mod table_hints;
 pub(crate) mod table_like;
 mod table_names;
+pub(crate) mod temporary;
+mod whole_table;
 
 pub(crate) use statement::{
-    ColumnDefinition, ColumnKind, CreateTable, CreateView, DropFunction, Insert, Show, Shown, Statement, StatementKind,
-    TableHint, TableOption,
+    ColumnDefinition, ColumnKind, CreateTable, CreateView, DropFunction, Insert, NamePattern, Show, Shown, Statement,
+    StatementKind, TableHint, TableOption,
 };

@@ -8,8 +8,8 @@ use weir_types::Result;
 use super::dialect::FlinkDialect;
 use super::places::Places;
 use super::reader::{Reader, is_word, slice};
-use super::statement::{CreateView, Insert, Statement, StatementKind};
-use super::{characters, match_recognize, table_hints};
+use super::statement::{CreateTable, CreateView, Insert, Statement, StatementKind};
+use super::{characters, match_recognize, table_hints, whole_table};
 use crate::error::{invalid, unsupported};
 
 /// Longest statement, blanks counted: it bounds how deep a chain of operators can get.
@@ -24,7 +24,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
     let with_breaks = (!script.contains('\n')).then(|| script.replace('\r', "\n"));
     let script = with_breaks.as_deref().unwrap_or(script);
     let start = Location { line: 1, column: 1 };
-    let tokens = match_recognize::settle(characters::tokens(script)?)?;
+    let tokens = whole_table::written_out(match_recognize::settle(characters::tokens(script)?)?);
     let mut length = 0;
     for token in &tokens {
         length = if token.token == Token::SemiColon { 0 } else { length + 1 };
@@ -96,6 +96,9 @@ impl Reader<'_> {
         if self.word("CREATE") {
             return self.create(location);
         }
+        if self.words(&["REPLACE", "TABLE"]) {
+            return self.table(false, true);
+        }
         if self.word("DROP") {
             return self.drop();
         }
@@ -150,9 +153,13 @@ impl Reader<'_> {
     fn create(&mut self, location: Location) -> Result<StatementKind> {
         let here = self.here();
         let replace = self.words(&["OR", "REPLACE"]) || self.words(&["OR", "ALTER"]);
-        self.word("TEMPORARY");
-        if replace && !self.peek_word("VIEW") {
-            return Err(unsupported(here, "CREATE OR REPLACE of anything but a view", "DROP … IF EXISTS first."));
+        let is_temporary = self.word("TEMPORARY");
+        if replace && !self.peek_word("VIEW") && !self.peek_word("TABLE") {
+            return Err(unsupported(
+                here,
+                "CREATE OR REPLACE of anything but a table or view",
+                "DROP … IF EXISTS first.",
+            ));
         }
         if self.word("DATABASE") {
             return self.create_database();
@@ -161,7 +168,7 @@ impl Reader<'_> {
             return Ok(StatementKind::CreateFunction(self.create_function()?));
         }
         if self.word("TABLE") {
-            return Ok(StatementKind::CreateTable(Box::new(self.create_table()?)));
+            return self.table(is_temporary, replace);
         }
         if self.word("VIEW") {
             let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
@@ -172,7 +179,8 @@ impl Reader<'_> {
                 self.text("the comment's text")?;
             }
             self.expect_word("AS")?;
-            return Ok(StatementKind::CreateView(self.view(name, (replace, if_not_exists), columns)?));
+            let view = self.view(name, (replace, if_not_exists), columns)?;
+            return Ok(StatementKind::CreateView(CreateView { is_temporary, ..view }));
         }
         let what = self.parser.peek_token_ref().token.to_string().to_uppercase();
         Err(unsupported(
@@ -182,18 +190,26 @@ impl Reader<'_> {
         ))
     }
 
+    /// A table whose name is next.
+    fn table(&mut self, is_temporary: bool, replaces: bool) -> Result<StatementKind> {
+        Ok(StatementKind::CreateTable(Box::new(CreateTable { is_temporary, replaces, ..self.create_table()? })))
+    }
+
     /// A view whose query is next.
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
         let from = self.here();
         let query = self.query()?;
         let written = self.written_since(from);
-        Ok(CreateView { name, replace, altered: false, written, if_not_exists, columns, query })
+        Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
     }
 
     /// Behind `ALTER`.
     fn alter(&mut self, location: Location) -> Result<StatementKind> {
         if self.word("TABLE") {
             return Ok(StatementKind::AlterTable(self.alter_table()?));
+        }
+        if self.word("DATABASE") {
+            return self.alter_database();
         }
         if self.word("VIEW") {
             let name = self.table_name()?;
@@ -205,7 +221,7 @@ impl Reader<'_> {
             return Ok(StatementKind::CreateView(CreateView { altered: true, ..view }));
         }
         let what = self.parser.peek_token_ref().token.to_string().to_uppercase();
-        Err(unsupported(location, format!("ALTER {what}"), "ALTER TABLE and ALTER VIEW are."))
+        Err(unsupported(location, format!("ALTER {what}"), "ALTER TABLE, ALTER VIEW and ALTER DATABASE are."))
     }
 
     fn drop(&mut self) -> Result<StatementKind> {
@@ -289,12 +305,12 @@ impl Reader<'_> {
     }
 
     fn explain(&mut self, location: Location) -> Result<StatementKind> {
-        let here = self.here();
-        for detail in ["ESTIMATED_COST", "CHANGELOG_MODE", "JSON_EXECUTION_PLAN", "PLAN_ADVICE"] {
-            if self.peek_word(detail) {
-                return Err(unsupported(here, format!("EXPLAIN {detail}"), "Write EXPLAIN PLAN FOR; it shows all."));
-            }
-        }
+        // There is one form of a plan, whatever details are asked for.
+        while ["ESTIMATED_COST", "CHANGELOG_MODE", "JSON_EXECUTION_PLAN", "PLAN_ADVICE"]
+            .iter()
+            .any(|detail| self.word(detail))
+            && self.parser.consume_token(&Token::Comma)
+        {}
         self.words(&["PLAN", "FOR"]);
         self.word("EXECUTE");
         if self.words(&["STATEMENT", "SET"]) {

@@ -5,10 +5,11 @@ use weir_types::Result;
 
 use super::places::{CATALOG, prefix};
 use super::reader::Reader;
-use super::statement::{Show, Shown, StatementKind};
+use super::statement::{NamePattern, Show, Shown, StatementKind};
 use crate::error::unsupported;
 
-const KNOWN: &str = "SHOW TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS and FUNCTIONS are.";
+const KNOWN: &str =
+    "SHOW TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES and FUNCTIONS are.";
 
 impl Reader<'_> {
     /// Behind `SHOW`.
@@ -32,28 +33,41 @@ impl Reader<'_> {
             Shown::Names("catalog name", vec![CATALOG.to_owned()])
         } else if self.words(&["CURRENT", "CATALOG"]) {
             Shown::Names("current catalog name", vec![CATALOG.to_owned()])
+        } else if self.word("MODULES") || self.words(&["FULL", "MODULES"]) {
+            Shown::Names("module name", vec!["core".to_owned()])
         } else if self.words(&["USER", "FUNCTIONS"]) {
+            // Functions are the same in all databases.
+            self.database_asked()?;
             Shown::Functions { with_builtin: false }
         } else if self.word("FUNCTIONS") {
+            self.database_asked()?;
             Shown::Functions { with_builtin: true }
         } else {
             let what = self.parser.peek_token_ref().token.to_string().to_uppercase();
             return Err(unsupported(location, format!("SHOW {what}"), KNOWN));
         };
-        let negated = self.words(&["NOT", "LIKE"]);
-        let like =
-            if negated || self.word("LIKE") { Some((negated, self.text("a pattern in single quotes")?)) } else { None };
-        Ok(StatementKind::Show(Show { what, like }))
+        Ok(StatementKind::Show(Show { what, like: self.name_pattern()? }))
+    }
+
+    fn name_pattern(&mut self) -> Result<Option<NamePattern>> {
+        let (negated, in_any_case) = (self.word("NOT"), self.word("ILIKE"));
+        if !in_any_case && !self.word("LIKE") {
+            return if negated { self.expected("LIKE") } else { Ok(None) };
+        }
+        Ok(Some(NamePattern { pattern: self.text("a pattern in single quotes")?, negated, in_any_case }))
     }
 
     fn tables(&mut self, with_tables: bool) -> Result<Shown> {
-        let database = if self.word("FROM") || self.word("IN") {
-            let name = self.database_name()?;
-            self.places.known(&name.value, name.span.start)?;
-            name.value
-        } else {
-            self.places.current().to_owned()
-        };
-        Ok(Shown::Tables { database: prefix(&database), with_tables })
+        Ok(Shown::Tables { database: prefix(&self.database_asked()?), with_tables })
+    }
+
+    /// `FROM database`, or the one in use.
+    fn database_asked(&mut self) -> Result<String> {
+        if !self.word("FROM") && !self.word("IN") {
+            return Ok(self.places.current().to_owned());
+        }
+        let name = self.database_name()?;
+        self.places.known(&name.value, name.span.start)?;
+        Ok(name.value)
     }
 }

@@ -1,8 +1,9 @@
 //! Statements as data.
 
 use std::cell::Cell;
+use std::ops::ControlFlow;
 
-use sqlparser::ast::{Expr, Ident, Query};
+use sqlparser::ast::{Expr, Ident, Query, VisitMut, visit_expressions_mut};
 use sqlparser::tokenizer::Location;
 
 use super::data_type::SqlType;
@@ -47,6 +48,8 @@ pub(crate) enum StatementKind {
         from: Ident,
         to: Ident,
     },
+    /// What a name stands for changes places with what a temporary table or view hides under it; either may be nothing.
+    Swap(String),
     /// `CREATE DATABASE`, `DROP DATABASE` or `USE`: where tables are from here on.
     Places(Places),
     /// `DROP DATABASE name [CASCADE]`
@@ -66,11 +69,51 @@ pub(crate) enum StatementKind {
     ExplainQuery(Box<Query>),
 }
 
+impl StatementKind {
+    /// Visits all its expressions, each behind its parts.
+    pub(crate) fn each_expression(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
+        match self {
+            Self::CreateTable(table) | Self::ReplaceTable { table, .. } => table.each_expression(visit),
+            Self::AlterTable(Alter { change: Change::Items { items, .. }, .. }) => items.each_expression(visit),
+            Self::CreateView(view) => each_expression(&mut view.query, visit),
+            Self::Insert(insert) => each_expression(&mut insert.query, visit),
+            Self::Explain(inserts) => inserts.iter_mut().for_each(|insert| each_expression(&mut insert.query, visit)),
+            Self::Query(query) | Self::ExplainQuery(query) => each_expression(query, visit),
+            Self::AlterTable(_)
+            | Self::CreateFunction(_)
+            | Self::Drop { .. }
+            | Self::DropFunction(_)
+            | Self::Set { .. }
+            | Self::Reset { .. }
+            | Self::RenameView { .. }
+            | Self::Swap(_)
+            | Self::Places(_)
+            | Self::DropDatabase { .. }
+            | Self::Show(_)
+            | Self::Describe(_)
+            | Self::Nothing => {}
+        }
+    }
+}
+
+fn each_expression(tree: &mut impl VisitMut, visit: &mut dyn FnMut(&mut Expr)) {
+    // Never breaks off.
+    let _: ControlFlow<()> = visit_expressions_mut(tree, |expr| {
+        visit(expr);
+        ControlFlow::Continue(())
+    });
+}
+
 /// `CREATE TABLE`.
 #[derive(Clone, Debug)]
 pub(crate) struct CreateTable {
     pub(crate) name: Ident,
     pub(crate) if_not_exists: bool,
+    pub(crate) is_temporary: bool,
+    /// `[CREATE OR] REPLACE TABLE`
+    pub(crate) replaces: bool,
+    /// Where `DISTRIBUTED …` stands.
+    pub(crate) distributed: Option<Location>,
     pub(crate) columns: Vec<ColumnDefinition>,
     pub(crate) watermark: Option<(Ident, Expr)>,
     pub(crate) primary_key: Vec<Ident>,
@@ -95,6 +138,9 @@ impl CreateTable {
         Self {
             name,
             if_not_exists: false,
+            is_temporary: false,
+            replaces: false,
+            distributed: None,
             columns: Vec::new(),
             watermark: None,
             primary_key: Vec::new(),
@@ -107,6 +153,22 @@ impl CreateTable {
             comment: None,
             watermark_text: String::new(),
         }
+    }
+
+    fn each_expression(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
+        for column in &mut self.columns {
+            if let ColumnKind::Computed(expr) = &mut column.kind {
+                each_expression(expr, visit);
+            }
+        }
+        self.watermark.iter_mut().for_each(|(_, expr)| each_expression(expr, visit));
+        self.query.iter_mut().for_each(|query| each_expression(query, visit));
+    }
+
+    /// Whether the watermark is left to the source: `SOURCE_WATERMARK()`.
+    pub(crate) fn has_source_watermark(&self) -> bool {
+        let is_marker = |expr: &Expr| expr.to_string().eq_ignore_ascii_case("SOURCE_WATERMARK()");
+        self.watermark.as_ref().is_some_and(|(_, expr)| is_marker(expr))
     }
 }
 
@@ -147,8 +209,15 @@ pub(super) enum Place {
 #[derive(Clone, Debug)]
 pub(crate) struct Show {
     pub(crate) what: Shown,
-    /// `[NOT] LIKE 'pattern'`
-    pub(crate) like: Option<(bool, String)>,
+    pub(crate) like: Option<NamePattern>,
+}
+
+/// `[NOT] LIKE 'pattern'`, or `ILIKE`.
+#[derive(Clone, Debug)]
+pub(crate) struct NamePattern {
+    pub(crate) pattern: String,
+    pub(crate) negated: bool,
+    pub(crate) in_any_case: bool,
 }
 
 /// What is shown.
@@ -199,6 +268,7 @@ pub(crate) enum ColumnKind {
 #[derive(Debug)]
 pub(crate) struct CreateView {
     pub(crate) name: Ident,
+    pub(crate) is_temporary: bool,
     /// `CREATE OR REPLACE VIEW`
     pub(crate) replace: bool,
     /// `ALTER VIEW`: there must be one.

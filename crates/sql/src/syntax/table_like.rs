@@ -10,6 +10,7 @@ use super::alter_table::changed;
 use super::places::prefix;
 use super::reader::Reader;
 use super::statement::{ColumnKind, CreateTable, Like, Merge, PARTS, Statement, StatementKind};
+use super::temporary::swap;
 use crate::error::{invalid, nearest};
 
 const METADATA: usize = 0;
@@ -59,6 +60,7 @@ impl Reader<'_> {
 /// Writes out every `LIKE` and every `ALTER TABLE` of a script.
 pub(crate) fn resolve(statements: &mut [Statement]) -> Result<()> {
     let mut known: BTreeMap<String, CreateTable> = BTreeMap::new();
+    let mut hidden = BTreeMap::new();
     for statement in statements {
         match &mut statement.kind {
             StatementKind::CreateTable(table) => {
@@ -80,7 +82,9 @@ pub(crate) fn resolve(statements: &mut [Statement]) -> Result<()> {
             }
             StatementKind::DropDatabase { name, .. } => {
                 known.retain(|table, _| !table.starts_with(&prefix(&name.value)));
+                hidden.retain(|table: &String, _| !table.starts_with(&prefix(&name.value)));
             }
+            StatementKind::Swap(name) => swap(name, &mut known, &mut hidden),
             StatementKind::AlterTable(alter) => {
                 statement.kind = match known.remove(&alter.table.value) {
                     Some(old) => {

@@ -70,6 +70,15 @@ impl Reader<'_> {
         Ok(StatementKind::Places(self.places.clone()))
     }
 
+    /// Behind `ALTER DATABASE`. Its options mean nothing, as those of `CREATE DATABASE`.
+    pub(super) fn alter_database(&mut self) -> Result<StatementKind> {
+        let database = self.database_name()?;
+        self.places.known(&database.value, database.span.start)?;
+        self.expect_word("SET")?;
+        self.options()?;
+        Ok(StatementKind::Nothing)
+    }
+
     /// Behind `DROP DATABASE`.
     pub(super) fn drop_database(&mut self) -> Result<StatementKind> {
         let if_exists = self.words(&["IF", "EXISTS"]);

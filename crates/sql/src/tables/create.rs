@@ -12,7 +12,7 @@ use weir_types::connector::{ConnectorKind, LATE_ROWS_TABLE, Partitions};
 use weir_types::graph::ConnectorSpec;
 
 use super::declared;
-use crate::bind::{Context, Relation, Scope, Value};
+use crate::bind::{Context, Relation, Scope, Value, lengths};
 use crate::error::{invalid, nearest, placed, start};
 use crate::relations::{Column, Origin, Role, Table, Watermark, substitute};
 use crate::syntax::data_type::SqlType;
@@ -41,8 +41,11 @@ pub(crate) fn create(definition: &CreateTable, at: Location, time_zone: &str) ->
     };
     stored_columns(definition, &mut table)?;
     computed_columns(definition, &mut table, time_zone)?;
-    if let Some((name, expr)) = &definition.watermark {
-        set_watermark(&mut table, name, expr, time_zone)?;
+    match &definition.watermark {
+        // No connector has any: there is no event time, and all else works.
+        Some((name, _)) if definition.has_source_watermark() => drop(position(&table, &name.value, name.span.start)?),
+        Some((name, expr)) => set_watermark(&mut table, name, expr, time_zone)?,
+        None => {}
     }
     for name in &definition.primary_key {
         let index = position(&table, &name.value, name.span.start)?;
@@ -166,10 +169,10 @@ fn stored_columns(definition: &CreateTable, table: &mut Table) -> Result<()> {
     for column in &definition.columns {
         let name = column.name.value.clone();
         let (declared, origin) = match &column.kind {
-            ColumnKind::Physical(SqlType { data_type, nullable, is_multiset, length }) => {
+            ColumnKind::Physical(sql_type @ SqlType { data_type, nullable, is_multiset, .. }) => {
                 let role = if *is_multiset { Role::Multiset } else { Role::Plain };
                 let column = Column::plain(name, data_type.clone(), *nullable);
-                (Column { role, length: *length, ..column }, Origin::Physical)
+                (Column { role, length: sql_type.column_length(), ..column }, Origin::Physical)
             }
             ColumnKind::Computed(_) => {
                 let unknown = datafusion::common::ScalarValue::Null;
@@ -229,6 +232,7 @@ fn computed_columns(definition: &CreateTable, table: &mut Table, time_zone: &str
             return Err(invalid(cx.at, format!("column {} has no type", column.name.value)).with_hint("CAST the NULL."));
         }
         table.columns[index].role = Role::of(&value.expr, &stored);
+        table.columns[index].length = lengths::of(Some(expr), &value, &stored);
         table.columns[index].data_type = value.data_type;
         table.columns[index].nullable = value.nullable;
         table.origins[index] =
@@ -263,6 +267,8 @@ fn set_watermark(
     let value = cx.cast(value, &data_type)?;
     table.watermark = Some(Watermark { column, expr: value.expr });
     table.columns[column].role = Role::Rowtime;
+    // As in Flink, event time has milliseconds, however few digits are declared.
+    table.columns[column].length = None;
     Ok(())
 }
 

@@ -8,7 +8,7 @@ fn functions_of_users() {
         r#"CREATE FUNCTION f AS 'com.example.MyUdf';"#,
         r#"CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE PYTHON;"#,
         r#"DROP FUNCTION nothing;"#,
-        r#"INSERT INTO out SELECT a, REGEXP_EXTRACT(b, 'x(?=y)') FROM t;"#,
+        r#"INSERT INTO out SELECT a, REGEXP_EXTRACT(b, '(?U)xy') FROM t;"#,
         r#"INSERT INTO out SELECT a, DATE_FORMAT(ts, 'yyyy-jj') FROM t;"#,
         r#"INSERT INTO out SELECT a, TO_TIMESTAMP(b, 'YYYY-MM') FROM t;"#,
         r#"INSERT INTO out SELECT a, JSON_VALUE(b, '$.a[x]') FROM t;"#,
@@ -32,9 +32,9 @@ CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE 
 DROP FUNCTION nothing;
     INVALID_SQL: line 3, column 15: function nothing does not exist
     hint: Only functions that the script has created can be dropped.
-INSERT INTO out SELECT a, REGEXP_EXTRACT(b, 'x(?=y)') FROM t;
-    INVALID_SQL: line 3, column 45: 'x(?=y)' is not a regular expression that Weir knows: look-around, including look-ahead and look-behind, is not supported
-    hint: Patterns have no look-around, no back-references and no possessive quantifiers here.
+INSERT INTO out SELECT a, REGEXP_EXTRACT(b, '(?U)xy') FROM t;
+    INVALID_SQL: line 3, column 45: '(?U)xy' is not a regular expression that Weir knows: the flag U is not supported
+    hint: Write it without what is named.
 INSERT INTO out SELECT a, DATE_FORMAT(ts, 'yyyy-jj') FROM t;
     INVALID_SQL: line 3, column 43: the pattern 'yyyy-jj' has the unknown letter j
     hint: Patterns are those of Java: 'yyyy-MM-dd HH:mm:ss'.

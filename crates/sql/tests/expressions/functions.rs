@@ -46,7 +46,7 @@ fn a_malformed_pattern_in_a_row_matches_nothing() {
     check(&format!("REGEXP_REPLACE(u, {pattern}, 'y')"), "STRING", ["NULL", "y", "NULL"]);
     check(&format!("REGEXP(u, {pattern})"), "BOOLEAN", ["false", "true", "NULL"]);
     check_failure(&format!("u SIMILAR TO {pattern}"), "BOOLEAN", "SIMILAR TO a pattern that is none");
-    check_failure("REGEXP(u, CONCAT(s, '(?=x)'))", "BOOLEAN", "look-around");
+    check_failure("REGEXP(u, CONCAT(s, '(?U)x'))", "BOOLEAN", "the flag U");
 }
 
 #[test]

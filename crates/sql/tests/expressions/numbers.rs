@@ -62,6 +62,6 @@ fn results_have_flinks_types() {
     check("i * CAST(1.5 AS FLOAT)", "FLOAT", ["10.5", "-10.5", "NULL"]);
     check("n * CAST(1.5 AS FLOAT) > 0", "BOOLEAN", ["true", "false", "NULL"]);
     check("CASE WHEN i > 0 THEN n ELSE CAST(1.5 AS FLOAT) END", "DOUBLE", ["123.45", "1.5", "1.5"]);
-    check_constant("COALESCE(n, 0) * 0.0", "DECIMAL(14, 3)", "0.000");
-    check("COALESCE(n, 0) * 0.0 + n", "DECIMAL(15, 3)", ["123.450", "-0.050", "NULL"]);
+    check_constant("COALESCE(n, 0) * 0.0", "DECIMAL(15, 3)", "0.000");
+    check("COALESCE(n, 0) * 0.0 + n", "DECIMAL(16, 3)", ["123.450", "-0.050", "NULL"]);
 }

@@ -84,7 +84,7 @@ FROM bid WHERE 0.908 * price > 1000000 AND 0.908 * price < 50000000;"#), @r##"
 [2] Sink(out) blackhole [auction, bidder, price, bidTimeType, dateTime, extra, c_counts] changelogMode=[I] parallelism=1
   [1] Calc [auction, bidder, price, bidTimeType, dateTime, extra, c_counts] parallelism=1 → chained
         where: ((0.908 * CAST(bid.price AS DECIMAL(19, 0))) > 1000000.000) AND ((0.908 * CAST(bid.price AS DECIMAL(19, 0))) < 50000000.000)
-        select: bid.auction AS auction, bid.bidder AS bidder, 0.908 * CAST(bid.price AS DECIMAL(19, 0)) AS price, CASE WHEN (EXTRACT(HOUR FROM dateTime) >= 8) AND (EXTRACT(HOUR FROM dateTime) <= 18) THEN 'dayTime' WHEN (EXTRACT(HOUR FROM dateTime) <= 6) OR (EXTRACT(HOUR FROM dateTime) >= 20) THEN 'nightTime' ELSE 'otherTime' END AS bidTimeType, dateTime, bid.extra AS extra, COUNT_CHAR(bid.extra, 'c') AS c_counts
+        select: bid.auction AS auction, bid.bidder AS bidder, CAST(0.908 * CAST(bid.price AS DECIMAL(19, 0)) AS DECIMAL(23, 3)) AS price, CASE WHEN (EXTRACT(HOUR FROM dateTime) >= 8) AND (EXTRACT(HOUR FROM dateTime) <= 18) THEN 'dayTime' WHEN (EXTRACT(HOUR FROM dateTime) <= 6) OR (EXTRACT(HOUR FROM dateTime) >= 20) THEN 'nightTime' ELSE 'otherTime' END AS bidTimeType, dateTime, bid.extra AS extra, COUNT_CHAR(bid.extra, 'c') AS c_counts
     [0] Source(nexmark) nexmark parallelism=1 → chained
           events.num: 1000
           first-event.rate: 100000

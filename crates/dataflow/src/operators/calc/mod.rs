@@ -154,6 +154,8 @@ pub struct Calc {
     rest: Option<Rest>,
     /// Where the input changes.
     unsettled: Option<Unsettled>,
+    /// How far event time has come here.
+    watermark: Watermark,
 }
 
 /// How many rows to try next, after so many did fit: a few more, as trying in vain costs as much as they do.
@@ -230,7 +232,15 @@ impl Calc {
             Some(columns) => Projection::Columns(columns),
             None => narrow(projection)?,
         };
-        Ok(Self { shared: Vec::new(), predicate, projection, schema, rest: None, unsettled: None })
+        Ok(Self {
+            shared: Vec::new(),
+            predicate,
+            projection,
+            schema,
+            rest: None,
+            unsettled: None,
+            watermark: Watermark::MIN,
+        })
     }
 
     /// The same over rows of schema `input` that may be taken back as they came or, with a `key`, be replaced by others of their key.
@@ -460,7 +470,9 @@ impl Operator for Calc {
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(mut rest) = self.rest.take() else { return Ok(Progress::Done) };
-        if let Some(batch) = self.settle_next(&mut rest)? {
+        // For late rows it is what makes them so, however far other partitions are.
+        let watermark = self.watermark.max(out.passed());
+        if let Some(batch) = weir_functions::at_watermark(watermark.0, || self.settle_next(&mut rest))? {
             out.emit(Output::Main, batch)?;
         }
         self.rest = Some(rest).filter(|rest| !rest.is_empty());
@@ -468,6 +480,7 @@ impl Operator for Calc {
     }
 
     fn advance(&mut self, watermark: Watermark, _out: &mut dyn Collector) -> Result<Progress> {
+        self.watermark = watermark;
         if let Some(unsettled) = self.unsettled.as_ref().filter(|_| watermark == Watermark::MAX) {
             unsettled.judge(None)?;
         }

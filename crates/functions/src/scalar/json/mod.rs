@@ -1,4 +1,4 @@
-//! JSON_VALUE, JSON_QUERY, JSON_EXISTS and IS JSON. Their clauses (`DEFAULT 0 ON EMPTY`) reach the functions as arguments of
+//! JSON_VALUE, JSON_QUERY, JSON_EXISTS, IS JSON and PARSE_JSON. Their clauses (`DEFAULT 0 ON EMPTY`) reach the functions as arguments of
 //! their own, which the planner writes.
 
 mod build;
@@ -20,7 +20,7 @@ use datafusion::logical_expr::ColumnarValue;
 use self::path::{Found, Path};
 use self::value::{Json, Kind, write_scalar};
 use super::lists::{Argument, element_field};
-use super::temporal::{constant_text, function};
+use super::temporal::{column, constant_text, function};
 use super::write::{TextWriter, flags};
 use crate::definition::{Arguments, Definition, Nulls, Param, Returns, Text, has_pattern};
 
@@ -71,6 +71,10 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     )
     .fails_unless(is_quiet),
     function("$is_json", &[Param::Text, Param::Text], 2, Returns::Always(DataType::Boolean), Nulls::Never, is_json)
+        .never_fails(),
+    // A text, and whether an object may have a name twice.
+    function("parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Propagate, |a| parse(a, false)),
+    function("try_parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Maybe, |a| parse(a, true))
         .never_fails(),
 ];
 
@@ -127,7 +131,7 @@ enum Outcome<'a> {
 fn outcomes<'t>(
     arguments: &'t Arguments<'_>,
     texts: Text<'t>,
-    mut each: impl FnMut(usize, Option<(bool, Outcome<'t>)>) -> Result<()>,
+    mut each: impl FnMut(usize, Option<(bool, Outcome<'_>)>) -> Result<()>,
 ) -> Result<()> {
     let paths = arguments.text(1)?;
     let constant = match paths {
@@ -144,9 +148,14 @@ fn outcomes<'t>(
             each(row, None)?;
             continue;
         };
+        let value = |raw| if Kind::of(raw) == Kind::Null { Outcome::Empty } else { Outcome::Value(raw) };
+        let made;
         let outcome = match path.find(text) {
-            Found::One(raw) if Kind::of(raw) == Kind::Null => Outcome::Empty,
-            Found::One(raw) => Outcome::Value(raw),
+            Found::One(raw) => value(raw),
+            Found::Made(raw) => {
+                made = raw;
+                value(&made)
+            }
             Found::Many(parts) => Outcome::Values(parts),
             // A lax path forgives what is missing, and a text that is no JSON.
             Found::Error(_) if path.lax => Outcome::Empty,
@@ -344,4 +353,25 @@ fn is_json(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         };
         Some(of_kind && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok())
     })
+}
+
+/// A VARIANT is kept as its text, in the one form that equal values have.
+fn parse(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
+    let (texts, rows) = (arguments.text(0)?, arguments.rows_to_compute());
+    let may_repeat = if arguments.values.len() > 1 { Some(column(arguments, 1)?) } else { None };
+    let may_repeat =
+        |row| may_repeat.as_ref().is_some_and(|flags| flags.is_valid(row) && flags.as_boolean().value(row));
+    let mut parsed = TextWriter::with_capacity(rows, rows * 16);
+    for row in 0..rows {
+        match texts.get(row).map(|text| (text, Json::read(text))) {
+            Some((_, Some((value, repeats)))) if !repeats || may_repeat(row) => parsed.write(|out| {
+                value.write(out);
+                Some(())
+            }),
+            Some((text, Some(_))) if !attempt => return exec_err!("PARSE_JSON: '{text}' has a name twice"),
+            Some((text, None)) if !attempt => return exec_err!("PARSE_JSON: '{text}' is no JSON"),
+            _ => parsed.push(None),
+        }
+    }
+    arguments.finish(parsed.finish()?)
 }

@@ -1,18 +1,27 @@
-//! JSON paths: `lax $.a.b[0]`, `$.list[*].name`, `$.list[0:2]`, `$['a key']`, `$..name`, and what they find in a text.
+//! JSON paths: `lax $.a.b[0]`, `$.list[*].name`, `$.list[0:2]`, `$['a key']`, `$..name`, `$.list[?(@.n > 1)]`, `$.list.length()`,
+//! and what they find in a text.
 //!
 //! The text is not made into values: each step passes over what it does not look for, and what is found is the part of the
 //! text where it stands. `lax` and `strict` (the default, as in Flink) differ in what a missing part means.
+
+mod ending;
+mod filter;
 
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::value::Kind;
+use ending::Ending;
+use filter::Filter;
+
 /// A compiled path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Path {
     pub(super) lax: bool,
     steps: Vec<Step>,
+    ending: Option<Ending>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +36,10 @@ enum Step {
     Slice(Option<i64>, Option<i64>),
     /// `.*`, `[*]`
     All,
-    /// `..name`: at any depth.
-    Descend(String),
+    /// `..`: the value, and the lists and objects within it at any depth.
+    Descend,
+    /// `[?(…)]`: the elements of a list that pass, or an object if it does.
+    Filter(Filter),
 }
 
 impl Step {
@@ -47,6 +58,8 @@ pub(super) enum Found<'a> {
     One(&'a str),
     /// Any number of values, of a path that may lead to several.
     Many(Vec<&'a str>),
+    /// A value that does not stand in the text.
+    Made(String),
 }
 
 impl Path {
@@ -67,58 +80,99 @@ impl Path {
         };
         // `a.b` is `$.a.b`.
         let below = format!(".{rest}");
-        let mut rest = rest.strip_prefix('$').unwrap_or(&below);
-        let mut steps = Vec::new();
+        Ok(Self { lax, ..Self::of_steps(rest.strip_prefix('$').unwrap_or(&below), FILTERS_DEPTH_MAX)? })
+    }
+
+    /// Reads what follows `$` or `@`, in which filters may nest so deep.
+    fn of_steps(mut rest: &str, depth: u8) -> Result<Self, String> {
+        let mut path = Self { lax: false, steps: Vec::new(), ending: None };
         while !rest.is_empty() {
-            let (step, after) = step(rest)?;
-            steps.push(step);
+            path.ending = Ending::parse(rest)?;
+            if path.ending.is_some() {
+                break;
+            }
+            let (step, after) = step(rest, depth)?;
+            path.steps.push(step);
             rest = after;
         }
-        Ok(Self { lax, steps })
+        Ok(path)
     }
 
     /// What the path finds in a text.
     pub(super) fn find<'a>(&self, text: &'a str) -> Found<'a> {
         let Ok(document) = serde_json::from_str::<&RawValue>(text) else { return Found::Error("the text is no JSON") };
-        let mut found = vec![document.get()];
-        let mut definite = true;
+        self.find_from(document.get(), document.get())
+    }
+
+    /// What it finds from a part of a document on.
+    fn find_from<'a>(&self, start: &'a str, document: &'a str) -> Found<'a> {
+        let mut found = vec![start];
+        let (mut definite, mut descended) = (true, false);
         for step in &self.steps {
             let mut next = Vec::new();
-            for value in &found {
-                let children = Children::of(value, step, DEPTH_MAX);
-                // Below a step that may lead to several values, those without the member are passed over.
-                if definite && children.is_empty() && step.is_definite() {
-                    return Found::Error("the path leads nowhere");
+            for value in found {
+                match (step, Kind::of(value)) {
+                    (Step::Descend, _) => descend(value, DEPTH_MAX, &mut next),
+                    (Step::Filter(_), Kind::Scalar | Kind::Null) if definite => {
+                        return Found::Error("a filter is about a list or an object");
+                    }
+                    // Behind `..` the elements come by themselves.
+                    (Step::Filter(filter), Kind::List) if !descended => {
+                        let elements = Children::of(value, &Step::All).into_iter();
+                        next.extend(elements.filter(|element| filter.passes(element, document)));
+                    }
+                    (Step::Filter(filter), Kind::Object) if filter.passes(value, document) => next.push(value),
+                    (Step::Filter(_), _) => {}
+                    _ => next.extend(Children::of(value, step)),
                 }
-                next.extend(children);
             }
             definite &= step.is_definite();
-            found = next;
+            // Below a step that may lead to several values, those without the member are passed over.
+            if definite && next.is_empty() {
+                return Found::Error("the path leads nowhere");
+            }
+            (found, descended) = (next, *step == Step::Descend);
         }
-        match found.as_slice() {
-            [only] if definite => Found::One(only),
-            _ => Found::Many(found),
+        match (&self.ending, found.as_slice()) {
+            (None, [only]) if definite => Found::One(only),
+            (None, _) => Found::Many(found),
+            (Some(ending), [only]) if definite => ending.of_one(only),
+            (Some(ending), _) => ending.of_many(&found, self.steps.contains(&Step::Descend)),
         }
     }
 }
 
-fn step(text: &str) -> Result<(Step, &str), String> {
-    if let Some(rest) = text.strip_prefix("..") {
-        let (name, rest) = name(rest)?;
-        return Ok((Step::Descend(name), rest));
+/// Deepest values that `..` looks into.
+const DEPTH_MAX: u8 = 128;
+
+/// Deepest nesting of filters, and of parentheses in them.
+const FILTERS_DEPTH_MAX: u8 = 16;
+
+/// Adds a list or an object, and behind it those that it holds.
+fn descend<'a>(value: &'a str, depth: u8, found: &mut Vec<&'a str>) {
+    if let (Kind::List | Kind::Object, Some(depth)) = (Kind::of(value), depth.checked_sub(1)) {
+        found.push(value);
+        Children::of(value, &Step::All).into_iter().for_each(|child| descend(child, depth, found));
+    }
+}
+
+fn step(text: &str, depth: u8) -> Result<(Step, &str), String> {
+    if text.starts_with("..") {
+        return Ok((Step::Descend, &text[1..]));
     }
     // `$.['a key']` is as good as `$['a key']`.
     let rest = text.strip_prefix(".[").map_or(text, |_| &text[1..]);
     if let Some(rest) = rest.strip_prefix('[') {
+        if let Some(condition) = rest.trim_start().strip_prefix('?') {
+            return Filter::parse(condition, depth).map(|(filter, rest)| (Step::Filter(filter), rest));
+        }
         let Some((inside, rest)) = bracketed(rest) else { return Err(format!("[{rest} has no end")) };
-        let inside = inside.trim();
-        let quoted = ['\'', '"'].iter().find_map(|quote| inside.strip_prefix(*quote)?.strip_suffix(*quote));
-        let step = match (quoted, inside) {
-            (Some(name), _) => Step::Member(name.replace("\\'", "'").replace("\\\"", "\"")),
-            (None, "*") => Step::All,
-            (None, places) => match elements(places) {
+        let step = match (quoted(inside.trim()), inside.trim()) {
+            (Some((name, "")), _) => Step::Member(name),
+            (_, "*") => Step::All,
+            (_, places) => match elements(places) {
                 Some(step) => step,
-                None => return Err(format!("[{inside}] is neither a place, nor a quoted name, nor [*]")),
+                None => return Err(format!("[{places}] is neither a place, nor a quoted name, nor [*]")),
             },
         };
         return Ok((step, rest));
@@ -127,6 +181,23 @@ fn step(text: &str) -> Result<(Step, &str), String> {
         Some(rest) if rest.starts_with('*') => Ok((Step::All, &rest[1..])),
         Some(rest) => name(rest).map(|(name, rest)| (Step::Member(name), rest)),
         None => Err(format!("{rest} is neither .name nor [n]")),
+    }
+}
+
+/// The text in quotes that begins here, and what follows it.
+fn quoted(text: &str) -> Option<(String, &str)> {
+    let mut characters = text.chars();
+    let quote = characters.next().filter(|first| matches!(first, '\'' | '"'))?;
+    let mut inside = String::new();
+    loop {
+        match characters.next()? {
+            character if character == quote => return Some((inside, characters.as_str())),
+            '\\' => match characters.next()? {
+                quote @ ('\'' | '"') => inside.push(quote),
+                other => inside.extend(['\\', other]),
+            },
+            character => inside.push(character),
+        }
     }
 }
 
@@ -155,9 +226,7 @@ fn name(text: &str) -> Result<(String, &str), String> {
     let end = text.find(['.', '[', '(', ')', ' ']).unwrap_or(text.len());
     match text.split_at(end) {
         ("", _) => Err("a name is missing behind a point".to_owned()),
-        (_, rest) if rest.starts_with(['(', ')', ' ']) => {
-            Err(format!("{rest} cannot follow a name; functions and filters are not supported"))
-        }
+        (_, rest) if rest.starts_with(['(', ')', ' ']) => Err(format!("{rest} cannot follow a name")),
         (name, rest) => Ok((name.to_owned(), rest)),
     }
 }
@@ -179,24 +248,15 @@ fn bracketed(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Deepest values that `..name` looks into.
-const DEPTH_MAX: u8 = 128;
-
-/// Finds the parts of a value that a step leads to.
+/// Finds the members or elements of a value that a step names.
 struct Children<'s> {
     step: &'s Step,
-    /// How many more levels `..name` may go down.
-    depth: u8,
 }
 
 impl<'s> Children<'s> {
-    fn of<'a>(value: &'a str, step: &'s Step, depth: u8) -> Vec<&'a str> {
+    fn of<'a>(value: &'a str, step: &'s Step) -> Vec<&'a str> {
         let mut text = serde_json::Deserializer::from_str(value);
-        Children { step, depth }.deserialize(&mut text).unwrap_or_default()
-    }
-
-    fn below<'a>(&self, value: &'a str) -> Vec<&'a str> {
-        self.depth.checked_sub(1).map_or_else(Vec::new, |depth| Self::of(value, self.step, depth))
+        Children { step }.deserialize(&mut text).unwrap_or_default()
     }
 }
 
@@ -217,29 +277,16 @@ impl<'a> Visitor<'a> for Children<'_> {
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut found = Vec::new();
-        while let Some(wanted) = map.next_key_seed(IsName(match self.step {
-            Step::Member(name) | Step::Descend(name) => Some(name.as_str()),
-            Step::Element(_) | Step::Elements(_) | Step::Slice(..) | Step::All => None,
-        }))? {
-            let is_wanted = match self.step {
-                Step::Member(_) | Step::Descend(_) => wanted,
-                Step::All => true,
-                Step::Element(_) | Step::Elements(_) | Step::Slice(..) => false,
-            };
-            if !is_wanted && !matches!(self.step, Step::Descend(_)) {
-                map.next_value::<IgnoredAny>()?;
-                continue;
-            }
-            let value = map.next_value::<&RawValue>()?.get();
-            if matches!(self.step, Step::Member(_)) {
+        let name = if let Step::Member(name) = self.step { Some(name.as_str()) } else { None };
+        while let Some(is_named) = map.next_key_seed(IsName(name))? {
+            if is_named {
                 // Of a name that occurs twice, the last one counts.
                 found.clear();
             }
-            if is_wanted {
-                found.push(value);
-            }
-            if matches!(self.step, Step::Descend(_)) {
-                found.extend(self.below(value));
+            if is_named || matches!(self.step, Step::All) {
+                found.push(map.next_value::<&RawValue>()?.get());
+            } else {
+                map.next_value::<IgnoredAny>()?;
             }
         }
         Ok(found)
@@ -253,8 +300,7 @@ impl<'a> Visitor<'a> for Children<'_> {
                 Step::All | Step::Elements(_) | Step::Slice(..) => found.push(value.get()),
                 // Those counted from the end are known when the end is.
                 Step::Element(index) if *index == at || *index < 0 => found.push(value.get()),
-                Step::Descend(_) => found.extend(self.below(value.get())),
-                Step::Element(_) | Step::Member(_) => {}
+                Step::Element(_) | Step::Member(_) | Step::Descend | Step::Filter(_) => {}
             }
             at += 1;
         }
@@ -344,7 +390,7 @@ mod tests {
         assert_eq!(find("$.a.b[-2:].c"), Found::Many(vec!["\"y\""]));
         assert_eq!(find("$.a.b[3:1]"), Found::Many(vec![]));
         assert_eq!(find("a.b[0]"), Found::One("1"));
-        assert_eq!(find("$..c"), Found::Many(vec!["\"x\"", "\"y\"", "\"z\""]));
+        assert_eq!(find("$..c"), Found::Many(vec!["\"z\"", "\"x\"", "\"y\""]));
         assert_eq!(
             find("$.*"),
             Found::Many(vec![r#"{"b": [1, {"c": "x"}, {"c": "y"}, {}]}"#, "2", "[0.5]", "\"z\"", "1", "2"])
@@ -354,13 +400,29 @@ mod tests {
         assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), Found::Error("the text is no JSON"));
     }
 
+    /// Flink takes these paths and lacks the library to follow them.
+    #[test]
+    fn filters_ask_for_members_and_for_elements_of_lists() {
+        assert_eq!(find("$.a.b[?(@.c)].c"), Found::Many(vec!["\"x\"", "\"y\""]));
+        assert_eq!(find("$.a.b[?(!@.c)]"), Found::Many(vec!["1", "{}"]));
+        assert_eq!(find("$.a.b[?(@.c in ['y', 1])].c"), Found::Many(vec!["\"y\""]));
+        assert_eq!(find("$.a.b[?(@.c && @.c nin ['y'])].c"), Found::Many(vec!["\"x\""]));
+        assert_eq!(find("$[?(@['a.b'] contains 0.5)].c"), Found::Many(vec!["\"z\""]));
+    }
+
     #[test]
     fn what_is_no_path_is_refused_with_the_reason() {
         for (path, reason) in [
             ("$.", "a name is missing behind a point"),
             ("$[a]", "[a] is neither a place, nor a quoted name, nor [*]"),
             ("$['a'", "['a' has no end"),
-            ("$.a.length()", "() cannot follow a name; functions and filters are not supported"),
+            ("$.a b", " b cannot follow a name"),
+            ("$.a.width()", "there is no function width()"),
+            ("$[?(@.a > )]", "expected a value or a path before )]"),
+            ("$[?(@.a > 1]", "expected ) before ]"),
+            ("$[?(@.a =~ /(/)]", "/(/ is no regular expression"),
+            (&format!("$[?{}", "(".repeat(100_000)), "filters are nested too deeply"),
+            (&format!("${}", "[?(@".repeat(1000) + &")]".repeat(1000)), "filters are nested too deeply"),
         ] {
             assert_eq!(Path::parse(path).unwrap_err(), reason, "{path}");
         }

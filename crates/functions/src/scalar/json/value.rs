@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use serde::de::IgnoredAny;
 
 /// A value, whose numbers are still text.
+#[derive(PartialEq)]
 pub(super) enum Json<'a> {
     Null,
     Bool(bool),
@@ -44,8 +45,20 @@ impl Kind {
 impl<'a> Json<'a> {
     /// Reads a text; none if it is no JSON.
     pub(super) fn parse(text: &'a str) -> Option<Self> {
+        Self::read(text).map(|(value, _)| value)
+    }
+
+    /// The same, and whether an object in it has a name twice.
+    pub(super) fn read(text: &'a str) -> Option<(Self, bool)> {
         serde_json::from_str::<IgnoredAny>(text).ok()?;
-        Reader { text, at: 0 }.value(DEPTH_MAX)
+        let mut reader = Reader { text, at: 0, repeats: false };
+        Some((reader.value(DEPTH_MAX)?, reader.repeats))
+    }
+
+    /// The names of the members of a text that is known to be an object, in its own order.
+    pub(super) fn names(object: &'a str) -> Option<Vec<Cow<'a, str>>> {
+        let members = Reader { text: object, at: 0, repeats: false }.members(DEPTH_MAX)?;
+        Some(members.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Appends the value without blanks.
@@ -90,6 +103,8 @@ pub(super) fn by_name(left: &str, right: &str) -> Ordering {
 struct Reader<'a> {
     text: &'a str,
     at: usize,
+    /// Whether an object had a name twice.
+    repeats: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -113,18 +128,13 @@ impl<'a> Reader<'a> {
         let depth = depth.checked_sub(1)?;
         Some(match self.peek()? {
             b'{' => {
-                self.at += 1;
-                let mut members = Vec::new();
-                while !self.skip(b'}') {
-                    self.skip(b',');
-                    let name = self.string()?;
-                    self.skip(b':');
-                    members.push((name, self.value(depth)?));
-                }
+                let mut members = self.members(depth)?;
+                let count = members.len();
                 // Of equal names the last one comes first, and stays.
                 members.reverse();
                 members.sort_by(|(left, _), (right, _)| by_name(left, right));
                 members.dedup_by(|(name, _), (kept, _)| name == kept);
+                self.repeats |= members.len() < count;
                 Json::Object(members)
             }
             b'[' => {
@@ -144,6 +154,18 @@ impl<'a> Reader<'a> {
                 number => Json::Number(number),
             },
         })
+    }
+
+    fn members(&mut self, depth: u8) -> Option<Vec<(Cow<'a, str>, Json<'a>)>> {
+        self.skip(b'{');
+        let mut members = Vec::new();
+        while !self.skip(b'}') {
+            self.skip(b',');
+            let name = self.string()?;
+            self.skip(b':');
+            members.push((name, self.value(depth)?));
+        }
+        Some(members)
     }
 
     /// What stands up to the next blank or mark.

@@ -1,10 +1,13 @@
 //! Java's syntax of regular expressions as that of the `regex` crate.
 //!
 //! The two agree but for details: in Java `\d`, `\w`, `\s`, `\p{Alpha}` and `(?i)` are about ASCII, a point matches no line
-//! break of any kind, `\Q…\E` quotes, and some escapes differ. What the crate would read as something else is refused.
+//! break of any kind, `\Q…\E` quotes, and some escapes differ. What the crate would read as something else is refused; what
+//! it cannot match becomes a group whose name says to [`super::backtrack`] what it is.
 
 use std::iter::Peekable;
 use std::str::Chars;
+
+use super::backtrack::MARK;
 
 /// Why a text has no translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,6 +38,8 @@ pub(super) fn translate(java: &str) -> Result<String, Refused> {
         out: String::with_capacity(java.len() + 16),
         flags: Flags::default(),
         outer: Vec::new(),
+        last: 0,
+        marks: 0,
     };
     translation.run()?;
     Ok(translation.out)
@@ -44,8 +49,12 @@ struct Translation<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
     flags: Flags,
-    /// The flags around each group that is open.
-    outer: Vec<Flags>,
+    /// For each group that is open, the flags around it and where it begins.
+    outer: Vec<(Flags, usize)>,
+    /// Where that begins which a quantifier would repeat.
+    last: usize,
+    /// How many groups stand for something else.
+    marks: usize,
 }
 
 const NO_LINE_BREAK: &str = r"[^\n\r\x{85}\x{2028}\x{2029}]";
@@ -56,13 +65,16 @@ const BREAK: &str = r"\n\x0B\f\r\x{85}\x{2028}\x{2029}";
 impl Translation<'_> {
     fn run(&mut self) -> Result<(), Refused> {
         while let Some(next) = self.rest.next() {
+            if !matches!(next, '*' | '+' | '?' | '{') {
+                self.last = self.out.len();
+            }
             match next {
                 '\\' => self.escape(false)?,
                 '[' => self.class()?,
                 '.' if !self.flags.all => self.out.push_str(NO_LINE_BREAK),
                 '(' => self.group()?,
                 ')' => {
-                    self.flags = self.outer.pop().ok_or(Refused::Malformed)?;
+                    (self.flags, self.last) = self.outer.pop().ok_or(Refused::Malformed)?;
                     self.out.push(')');
                 }
                 '*' | '+' | '?' => {
@@ -97,12 +109,13 @@ impl Translation<'_> {
         }
     }
 
-    /// What may follow `*`, `+`, `?` and `{n}`: a `?`. To the crate, `a*+` would be a repetition of repetitions.
+    /// What may follow `*`, `+`, `?` and `{n}`: a `?`, or a `+`, which makes an atomic group of it.
     fn quantified(&mut self) -> Result<(), Refused> {
         if self.rest.next_if_eq(&'+').is_some() {
-            return Err(Refused::Unknown("possessive quantifiers are not supported"));
-        }
-        if self.rest.next_if_eq(&'?').is_some() {
+            let mark = self.mark("atomic");
+            self.out.insert_str(self.last, &mark);
+            self.out.push(')');
+        } else if self.rest.next_if_eq(&'?').is_some() {
             self.out.push('?');
         }
         match self.rest.peek() {
@@ -111,10 +124,33 @@ impl Translation<'_> {
         }
     }
 
+    /// The beginning of a group that stands for something else.
+    fn mark(&mut self, what: &str) -> String {
+        self.marks += 1;
+        format!("{MARK}{}_{what}>", self.marks)
+    }
+
+    /// `\1`, `\k<name>`. It holds a character, as the crate does not repeat what is empty.
+    fn back_reference(&mut self, group: &str) {
+        let mark = self.mark(&format!("{}.{group}", if self.flags.any_case { "alike" } else { "same" }));
+        self.out.extend([mark.as_str(), ".)"]);
+    }
+
     /// What stands behind a `(`.
     fn group(&mut self) -> Result<(), Refused> {
+        let around = (self.flags, self.out.len());
+        for (written, what) in
+            [("?=", "ahead"), ("?!", "not_ahead"), ("?<=", "behind"), ("?<!", "not_behind"), ("?>", "atomic")]
+        {
+            if self.rest.clone().take(written.len()).eq(written.chars()) {
+                self.rest.nth(written.len() - 1);
+                let mark = self.mark(what);
+                self.out.push_str(&mark);
+                self.outer.push(around);
+                return Ok(());
+            }
+        }
         self.out.push('(');
-        let around = self.flags;
         if self.rest.next_if_eq(&'?').is_none() {
             self.outer.push(around);
             return Ok(());
@@ -198,6 +234,11 @@ impl Translation<'_> {
             'V' => self.out.push_str(&format!("[^{BREAK}]")),
             'b' if !in_class && self.rest.peek() != Some(&'{') => self.out.push_str(r"(?-u:\b)"),
             'R' if !in_class => self.out.push_str(LINE_BREAK),
+            '1'..='9' if !in_class => self.back_reference(escaped.encode_utf8(&mut [0; 4])),
+            'k' if !in_class && self.rest.next_if_eq(&'<').is_some() => {
+                let name: String = self.rest.by_ref().take_while(|next| *next != '>').collect();
+                self.back_reference(&name);
+            }
             'e' => self.out.push_str(r"\x1B"),
             'p' | 'P' => self.property(escaped == 'P'),
             'Q' => self.quoted(),
@@ -310,8 +351,6 @@ mod tests {
     #[test]
     fn what_the_crate_would_read_otherwise_is_refused() {
         for (pattern, reason) in [
-            ("a*+b", Refused::Unknown("possessive quantifiers are not supported")),
-            ("a{2}+", Refused::Unknown("possessive quantifiers are not supported")),
             ("(?U)\\w", Refused::Unknown("the flag U is not supported")),
             ("a**", Refused::Malformed),
             ("a)", Refused::Malformed),

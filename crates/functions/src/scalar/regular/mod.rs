@@ -1,5 +1,6 @@
 //! Regular expressions: REGEXP and its kin, and SIMILAR TO.
 
+mod backtrack;
 mod java;
 mod keyed;
 mod pattern;
@@ -9,14 +10,14 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, Int32Array, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Int64Type};
-use datafusion::common::{Result, exec_err};
+use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
-use regex::{Captures, Match};
 
-use self::pattern::{Pattern, Patterns, every};
-use super::temporal::function;
+use self::backtrack::GaveUp;
+use self::pattern::{Pattern, Patterns};
+use super::temporal::{constant_text, function};
 use super::write::TextWriter;
-use crate::definition::{Arguments, Definition, Nulls, Numbers, Param, Returns, Text, has_pattern};
+use crate::definition::{Arguments, Definition, Nulls, Numbers, Param, Returns, Text};
 
 const STRING: Returns = Returns::Always(DataType::Utf8);
 const INT: Returns = Returns::Always(DataType::Int32);
@@ -28,31 +29,42 @@ const TEXT_2: &[Param] = &[Param::Text, Param::Text];
 const TEXT_2_LONG: &[Param] = &[Param::Text, Param::Text, Param::Long];
 
 pub(super) const FUNCTIONS: &[Definition] = &[
-    function("regexp", TEXT_2, 2, BOOLEAN, Nulls::Propagate, regexp).fails_unless(has_pattern),
-    function("regexp_extract", TEXT_2_LONG, 2, STRING, Nulls::Maybe, regexp_extract).fails_unless(has_pattern),
-    function("regexp_substr", TEXT_2, 2, STRING, Nulls::Maybe, regexp_extract).fails_unless(has_pattern),
-    function("regexp_extract_all", TEXT_2_LONG, 2, STRINGS, Nulls::Maybe, regexp_extract_all).fails_unless(has_pattern),
+    function("regexp", TEXT_2, 2, BOOLEAN, Nulls::Propagate, regexp).fails_unless(is_linear),
+    function("regexp_extract", TEXT_2_LONG, 2, STRING, Nulls::Maybe, regexp_extract).fails_unless(is_linear),
+    function("regexp_substr", TEXT_2, 2, STRING, Nulls::Maybe, regexp_extract).fails_unless(is_linear),
+    function("regexp_extract_all", TEXT_2_LONG, 2, STRINGS, Nulls::Maybe, regexp_extract_all).fails_unless(is_linear),
     function("regexp_count", TEXT_2, 2, INT, Nulls::Maybe, |arguments| {
-        counts(arguments, |pattern, text| every(text, |from| pattern.regex.find_at(text, from), Match::range).count())
-    })
-    .fails_unless(has_pattern),
-    function("regexp_instr", TEXT_2, 2, INT, Nulls::Maybe, |arguments| {
         counts(arguments, |pattern, text| {
-            pattern.regex.find(text).map_or(0, |found| text[..found.start()].chars().count() + 1)
+            let mut count = 0;
+            pattern.each(text, 0, |_| count += 1).map(|()| count)
         })
     })
-    .fails_unless(has_pattern),
+    .fails_unless(is_linear),
+    function("regexp_instr", TEXT_2, 2, INT, Nulls::Maybe, |arguments| {
+        counts(arguments, |pattern, text| {
+            Ok(pattern.find_at(text, 0, 0)?.map_or(0, |found| text[..found.whole.start].chars().count() + 1))
+        })
+    })
+    .fails_unless(is_linear),
     function("regexp_replace", &[Param::Text, Param::Text, Param::Text], 3, STRING, Nulls::Maybe, regexp_replace)
-        .fails_unless(has_pattern),
-    function("$similar", TEXT_2, 2, BOOLEAN, Nulls::Propagate, similar),
+        .fails_unless(is_linear),
+    // A text, a pattern, and its escape character.
+    function("$similar", &[Param::Text, Param::Text, Param::Text], 2, BOOLEAN, Nulls::Propagate, similar),
 ];
 
-/// Whether a pattern can be compiled, for the planner: what is wrong with a constant one is said before the job runs.
+/// Whether a pattern is well formed, for the planner: what is wrong with a constant one is said before the job runs.
 ///
 /// # Errors
-/// Says what is wrong.
-pub fn check(pattern: &str) -> Result<()> {
-    Pattern::compile(pattern).map(|_| ())
+/// For one that Java knows and Weir does not.
+pub fn check(pattern: &str) -> Result<bool> {
+    Ok(pattern::pattern(pattern)?.is_some())
+}
+
+/// Whether the pattern is a constant, with which no search gives up.
+fn is_linear(constants: &[Option<&ScalarValue>]) -> bool {
+    let text = constants.get(1).and_then(|constant| (*constant)?.try_as_str()?);
+    let pattern = text.and_then(|text| pattern::pattern(text).ok());
+    pattern.is_some_and(|pattern| !matches!(pattern.as_deref(), Some(Pattern::Backtracking(_))))
 }
 
 /// As in Flink, nothing matches an empty pattern or a malformed one.
@@ -71,7 +83,7 @@ fn matches(
     for row in 0..arguments.rows_to_compute() {
         found.push(match (text.get(row), regexes.get(row)) {
             (Some(text), Some(regex)) => Some(match patterns.get(row)? {
-                Some(pattern) => !regex.is_empty() && pattern.is_match(text),
+                Some(pattern) => !regex.is_empty() && pattern.is_match(text)?,
                 None => malformed(regex)?,
             }),
             _ => None,
@@ -80,12 +92,12 @@ fn matches(
     arguments.finish(Arc::new(arrow::array::BooleanArray::from(found)))
 }
 
-fn counts(arguments: &Arguments<'_>, count: impl Fn(&Pattern, &str) -> usize) -> Result<ColumnarValue> {
+fn counts(arguments: &Arguments<'_>, count: impl Fn(&Pattern, &str) -> Result<usize, GaveUp>) -> Result<ColumnarValue> {
     let (text, patterns) = (arguments.text(0)?, Patterns::new(arguments.text(1)?)?);
     let mut found = Vec::with_capacity(arguments.rows_to_compute());
     for row in 0..arguments.rows_to_compute() {
         found.push(match (text.get(row), patterns.get(row)?) {
-            (Some(text), Some(pattern)) => i32::try_from(count(&pattern, text)).ok(),
+            (Some(text), Some(pattern)) => i32::try_from(count(&pattern, text)?).ok(),
             _ => None,
         });
     }
@@ -108,12 +120,15 @@ fn regexp_extract(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let group_of = |row| usize::try_from(groups.get(row)?).ok();
     if let Some(pattern) = patterns.constant() {
         for row in 0..rows {
-            writer.push(text.get(row).zip(group_of(row)).and_then(|(text, group)| pattern.extract(text, group)));
+            match text.get(row).zip(group_of(row)) {
+                Some((text, group)) => writer.push(pattern.extract(text, group)?),
+                None => writer.push(None),
+            }
         }
     } else {
         for row in 0..rows {
             match (text.get(row), group_of(row), patterns.get(row)?) {
-                (Some(text), Some(group), Some(pattern)) => writer.push(pattern.extract(text, group)),
+                (Some(text), Some(group), Some(pattern)) => writer.push(pattern.extract(text, group)?),
                 _ => writer.push(None),
             }
         }
@@ -132,12 +147,11 @@ fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let group = groups.get(row).and_then(|group| usize::try_from(group).ok());
         let mut length = 0;
         valid.push(match (text.get(row), patterns.get(row)?, group) {
-            (Some(text), Some(pattern), Some(group)) if group < pattern.regex.captures_len() => {
-                let whole = |found: &Captures<'_>| found.get(0).map_or(0..0, |found| found.range());
-                for found in every(text, |from| pattern.regex.captures_at(text, from), whole) {
-                    values.push(found.get(group).map(|found| found.as_str()));
+            (Some(text), Some(pattern), Some(group)) if group < pattern.groups() => {
+                pattern.each(text, group, |found| {
+                    values.push(found.group.and_then(|group| text.get(group)));
                     length += 1;
-                }
+                })?;
                 true
             }
             _ => false,
@@ -158,16 +172,17 @@ fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     for row in 0..rows {
         match (text.get(row), patterns.get(row)?, with.get(row)) {
             (Some(text), Some(pattern), Some(with)) => {
+                let mut searched = Ok(());
                 writer.write(|out| {
                     let mut rest = 0;
-                    for found in every(text, |from| pattern.regex.find_at(text, from), Match::range) {
-                        out.push_str(&text[rest..found.start()]);
-                        out.push_str(with);
-                        rest = found.end();
-                    }
+                    searched = pattern.each(text, 0, |found| {
+                        out.extend([&text[rest..found.whole.start], with]);
+                        rest = found.whole.end;
+                    });
                     out.push_str(&text[rest..]);
                     Some(())
                 });
+                searched?;
             }
             _ => writer.push(None),
         }
@@ -179,6 +194,8 @@ fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn similar(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let malformed = |regex: &str| exec_err!("SIMILAR TO a pattern that is none: as a regular expression '{regex}'");
     let pattern = arguments.text(1)?;
+    let escape = if arguments.values.len() > 2 { constant_text(arguments, 2)?.chars().next() } else { None };
+    let of_sql = |sql| of_sql(sql, escape);
     if let Text::Constant(sql) = pattern {
         let translated = sql.map(of_sql);
         return matches(arguments, Text::Constant(translated.as_deref()), malformed);
@@ -193,10 +210,17 @@ fn similar(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// SQL's regular expression as Java's: `_` is any character, `%` any text; as in Flink, all else is as in Java, but for `$` and
 /// the backslash, which stand for themselves.
-fn of_sql(sql: &str) -> String {
+fn of_sql(sql: &str, escape: Option<char>) -> String {
     let mut out = String::from("(?s)^(?:");
     let mut in_class = false;
-    for character in sql.chars() {
+    let mut characters = sql.chars();
+    while let Some(character) = characters.next() {
+        if Some(character) == escape {
+            // With nothing behind it the pattern is malformed, as an open class is.
+            let escaped = characters.next().map(|escaped| format!(r"\x{{{:X}}}", u32::from(escaped)));
+            out.push_str(escaped.as_deref().unwrap_or("["));
+            continue;
+        }
         match character {
             '[' => in_class = true,
             ']' => in_class = false,
@@ -221,17 +245,27 @@ fn of_sql(sql: &str) -> String {
     out
 }
 
+/// Whether a pattern matches all of a text; none if it is malformed, or the search gives up.
+pub(super) fn matches_whole(pattern: &str, text: &str) -> Option<bool> {
+    pattern::pattern(&format!(r"\A(?:{pattern})\z")).ok()??.is_match(text).ok()
+}
+
 /// The parts of a text between matches, as Java's `String.split` gives them: at most `limit` parts; without a limit, empty
 /// ones at the end are left out, and an empty text has none.
 pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -> Result<Vec<&'t str>> {
     let Some(pattern) = pattern::pattern(pattern)? else {
         return exec_err!("'{pattern}' is not a regular expression");
     };
-    if let Some(limit) = limit {
-        return Ok(pattern.regex.splitn(text, limit).collect());
-    }
-    let mut parts: Vec<&str> = pattern.regex.split(text).collect();
-    while parts.last().is_some_and(|part| part.is_empty()) {
+    let (mut parts, mut rest) = (Vec::new(), 0);
+    pattern.each(text, 0, |found| {
+        // Nothing stands before an empty match at the beginning.
+        if found.whole.end > 0 && limit.is_none_or(|limit| parts.len() + 1 < limit) {
+            parts.push(&text[rest..found.whole.start]);
+            rest = found.whole.end;
+        }
+    })?;
+    parts.push(&text[rest..]);
+    while limit.is_none() && parts.last().is_some_and(|part| part.is_empty()) {
         parts.pop();
     }
     Ok(parts)

@@ -1,5 +1,5 @@
-//! Java's regular expressions on the `regex` crate, each compiled once per thread. Look-around, back-references and
-//! possessive quantifiers do not exist here, since matching takes linear time.
+//! Java's regular expressions, each compiled once per thread: for the `regex` crate, which matches in linear time, or where that
+//! cannot be, for [`super::backtrack`].
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -10,71 +10,94 @@ use datafusion::common::{Result, exec_err};
 use regex::Regex;
 use regex_syntax::ast::ErrorKind;
 
+use super::backtrack::{Found, GaveUp, MARK, Program};
 use super::java::{Refused, translate};
 use super::keyed::Keyed;
 use crate::definition::Text;
 
 /// A compiled regular expression.
-pub(super) struct Pattern {
-    pub(super) regex: Regex,
-    /// The same as a search for a text, where it is one.
-    keyed: Option<Keyed>,
+pub(super) enum Pattern {
+    /// With the same as a search for a text, where it is one.
+    Linear(Regex, Option<Keyed>),
+    Backtracking(Program),
 }
 
 impl Pattern {
     /// Compiles Java's syntax.
     pub(super) fn compile(java: &str) -> Result<Self> {
-        let reason = match translate(java) {
-            Ok(translated) => match Regex::new(&translated) {
-                Ok(regex) => return Ok(Self { regex, keyed: Keyed::of(&translated) }),
-                Err(error) => reason(&error),
+        let compiled = match translate(java) {
+            Ok(translated) if translated.contains(MARK) => match regex_syntax::parse(&translated) {
+                Ok(hir) => Program::compile(&hir).map(Self::Backtracking).map_err(str::to_owned),
+                Err(error) => Err(reason(&error)),
             },
-            Err(Refused::Unknown(reason)) => reason.to_owned(),
-            Err(Refused::Malformed) => "it is malformed".to_owned(),
+            Ok(translated) => match Regex::new(&translated) {
+                Ok(regex) => Ok(Self::Linear(regex, Keyed::of(&translated))),
+                Err(error) => Err(reason(&error)),
+            },
+            Err(Refused::Unknown(reason)) => Err(reason.to_owned()),
+            Err(Refused::Malformed) => Err("it is malformed".to_owned()),
         };
-        exec_err!("'{java}' is not a regular expression that Weir knows: {reason}")
+        compiled.or_else(|reason| exec_err!("'{java}' is not a regular expression that Weir knows: {reason}"))
     }
 
-    /// What a group of the first match holds; the group 0 is the match. None without a match, and for a group that took no
-    /// part or does not exist.
-    #[inline]
-    pub(super) fn extract<'t>(&self, text: &'t str, group: usize) -> Option<&'t str> {
-        if let Some(keyed) = &self.keyed {
-            return keyed.extract(text, group);
+    /// How many groups there are, with the match.
+    pub(super) fn groups(&self) -> usize {
+        match self {
+            Self::Linear(regex, _) => regex.captures_len(),
+            Self::Backtracking(program) => program.groups(),
         }
-        // The whole match needs no groups, which is much faster.
-        if group == 0 { self.regex.find(text) } else { self.regex.captures(text)?.get(group) }
-            .map(|found| found.as_str())
+    }
+
+    /// The first match from a place on; the group 0 is the match itself.
+    pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<Found>, GaveUp> {
+        Ok(match self {
+            // The whole match needs no groups, which is much faster.
+            Self::Linear(regex, _) if group == 0 => {
+                regex.find_at(text, from).map(|found| Found { whole: found.range(), group: Some(found.range()) })
+            }
+            Self::Linear(regex, _) => regex.captures_at(text, from).map(|found| Found {
+                whole: found.get_match().range(),
+                group: found.get(group).map(|group| group.range()),
+            }),
+            Self::Backtracking(program) => program.find_at(text, from, group)?,
+        })
+    }
+
+    /// What a group of the first match holds. None without a match, and for a group that took no part or does not exist.
+    #[inline]
+    pub(super) fn extract<'t>(&self, text: &'t str, group: usize) -> Result<Option<&'t str>, GaveUp> {
+        if let Self::Linear(_, Some(keyed)) = self {
+            return Ok(keyed.extract(text, group));
+        }
+        Ok(self.find_at(text, 0, group)?.and_then(|found| text.get(found.group?)))
     }
 
     /// Whether a text holds a match.
     #[inline]
-    pub(super) fn is_match(&self, text: &str) -> bool {
-        match &self.keyed {
-            Some(keyed) => keyed.extract(text, 0).is_some(),
-            None => self.regex.is_match(text),
+    pub(super) fn is_match(&self, text: &str) -> Result<bool, GaveUp> {
+        match self {
+            Self::Linear(regex, None) => Ok(regex.is_match(text)),
+            _ => Ok(self.extract(text, 0)?.is_some()),
         }
+    }
+
+    /// Visits all matches in a text with one of their groups, as Java finds them: an empty one may follow another directly.
+    pub(super) fn each(&self, text: &str, group: usize, mut visit: impl FnMut(Found)) -> Result<(), GaveUp> {
+        let mut next = Some(0);
+        while let Some(from) = next
+            && let Some(found) = self.find_at(text, from, group)?
+        {
+            let Range { start, end } = found.whole;
+            // Behind an empty match, the search goes on with the next character, if there is one.
+            next = if end > start { Some(end) } else { text[end..].chars().next().map(|next| end + next.len_utf8()) };
+            visit(found);
+        }
+        Ok(())
     }
 }
 
-/// All matches in a text, as Java finds them: an empty one may follow another directly. `find` searches from a place on.
-pub(super) fn every<M>(
-    text: &str,
-    find: impl Fn(usize) -> Option<M>,
-    range: impl Fn(&M) -> Range<usize>,
-) -> impl Iterator<Item = M> {
-    let mut next = Some(0);
-    std::iter::from_fn(move || {
-        let found = find(next?)?;
-        let Range { start, end } = range(&found);
-        // Behind an empty match, the search goes on with the next character, if there is one.
-        next = if end > start { Some(end) } else { text[end..].chars().next().map(|next| end + next.len_utf8()) };
-        Some(found)
-    })
-}
-
 /// The last line of the crate's message, which says what is wrong.
-fn reason(error: &regex::Error) -> String {
+fn reason(error: &impl ToString) -> String {
     let text = error.to_string();
     let last = text.lines().last().unwrap_or_default();
     last.trim().trim_start_matches("error: ").to_owned()
@@ -167,27 +190,34 @@ mod tests {
     #[test]
     fn classes_are_about_ascii_as_in_java() {
         let pattern = Pattern::compile(r"^\w+\s\d+\b$").unwrap();
-        assert!(pattern.is_match("abc 12"));
-        assert!(!pattern.is_match("äbc 12"));
-        assert!(!pattern.is_match("abc ١٢"));
-        assert!(Pattern::compile(r"[\d\s]+x").unwrap().is_match("1 2x"));
-        assert!(Pattern::compile(r"^\Qa.b(\E+$").unwrap().is_match("a.b(("));
+        assert!(pattern.is_match("abc 12").unwrap());
+        assert!(!pattern.is_match("äbc 12").unwrap());
+        assert!(!pattern.is_match("abc ١٢").unwrap());
+        assert!(Pattern::compile(r"[\d\s]+x").unwrap().is_match("1 2x").unwrap());
+        assert!(Pattern::compile(r"^\Qa.b(\E+$").unwrap().is_match("a.b((").unwrap());
     }
 
     #[test]
     fn only_what_java_refuses_too_is_no_pattern() {
-        for malformed in ["(a", "a)", "[a", "*a", "a{2", "a{3,2}", "[z-a]", "a\\", "(?<n>a)(?<n>b)"] {
+        for malformed in ["(a", "a)", "(?=a", "[a", "*a", "a{2", "a{3,2}", "[z-a]", "a\\", "(?<n>a)(?<n>b)"] {
             assert!(pattern(malformed).unwrap().is_none(), "{malformed}");
         }
-        for unknown in ["a(?=b)", r"(a)\1", r"\p{javaLowerCase}", "a*+b", "(?d)a"] {
+        for unknown in [r"(a)\2", r"\p{javaLowerCase}", "(?d)a", "(?=a)(b{1000}){1000}"] {
             assert!(pattern(unknown).is_err(), "{unknown}");
         }
         assert!(pattern("a{2}").unwrap().is_some());
     }
 
     #[test]
-    fn what_linear_time_forbids_is_refused_with_the_reason() {
-        let error = Pattern::compile("a(?=b)").err().unwrap().strip_backtrace();
-        assert!(error.contains("'a(?=b)' is not a regular expression that Weir knows: look-around"), "{error}");
+    fn a_search_that_backtracks_without_end_gives_up() {
+        let pattern = Pattern::compile("(?=(a+)+b)").unwrap();
+        assert_eq!(pattern.is_match("aaab"), Ok(true));
+        assert_eq!(pattern.is_match(&"a".repeat(60)), Err(GaveUp));
+    }
+
+    #[test]
+    fn long_texts_take_no_stack() {
+        let text = format!("{}c", "ab".repeat(50_000));
+        assert_eq!(Pattern::compile("^(?:a|b)*(?=c)").unwrap().extract(&text, 0), Ok(Some(&text[..100_000])));
     }
 }

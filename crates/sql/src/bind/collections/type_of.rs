@@ -3,12 +3,13 @@
 
 use arrow::datatypes::{DataType, Field, IntervalUnit};
 use datafusion::common::ScalarValue;
-use sqlparser::ast::{self, BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments};
+use sqlparser::ast::{self, BinaryOperator, Expr};
 use weir_functions::types;
 use weir_types::Result;
 
 use super::super::context::{Context, Value};
 use crate::relations::column_index;
+use crate::syntax::clauses::arguments;
 use crate::syntax::data_type;
 
 /// How long a text is, or some bytes are.
@@ -82,16 +83,16 @@ impl Context<'_> {
         let may_fail = matches!(expr, Expr::Cast { kind: ast::CastKind::TryCast, .. }) || call(expr, "IF").is_some();
         let not_null = if value.nullable || may_fail { "" } else { " NOT NULL" };
         let name = match &value.data_type {
+            DataType::Utf8 if call(expr, "PARSE_JSON").or(call(expr, "TRY_PARSE_JSON")).is_some() => {
+                "VARIANT".to_owned()
+            }
             DataType::Utf8 => self.length(expr)?.shown(["CHAR", "VARCHAR", "STRING"]),
             DataType::Binary => self.length(expr)?.shown(["BINARY", "VARBINARY", "BYTES"]),
-            DataType::Timestamp(_, zone) => match self.digits(expr)? {
+            DataType::Timestamp(_, zone) => match self.fewer_digits(Some(expr), &value) {
                 Some(digits) if zone.is_some() => format!("TIMESTAMP_LTZ({digits})"),
                 Some(digits) => format!("TIMESTAMP({digits})"),
                 None => name(&value.data_type),
             },
-            DataType::Decimal128(precision, scale) if value.as_literal().is_some() && *precision == *scale as u8 => {
-                format!("DECIMAL({}, {scale})", precision + 1)
-            }
             DataType::List(element) => match expr {
                 Expr::Array(array) => {
                     format!("ARRAY<{}>", self.common_name(&array.elem.iter().collect::<Vec<_>>(), element)?)
@@ -184,35 +185,10 @@ impl Context<'_> {
             _ => Length::Any,
         })
     }
-
-    /// How many digits of a second a literal or a CAST has.
-    fn digits(self, expr: &Expr) -> Result<Option<usize>> {
-        Ok(match expr {
-            Expr::TypedString(typed) => {
-                let text = typed.value.to_string();
-                Some(text.rsplit_once('.').map_or(0, |(_, fraction)| fraction.trim_end_matches('\'').len()))
-            }
-            Expr::Cast { data_type, .. } => data_type::cast_target(data_type, self.at)?.1.map(usize::from),
-            _ => None,
-        })
-    }
 }
 
 fn is_null(expr: &Expr) -> bool {
     matches!(expr, Expr::Value(value) if value.value == ast::Value::Null)
-}
-
-fn arguments(function: &ast::Function) -> Vec<&Expr> {
-    fn plain(argument: &FunctionArg) -> Option<&Expr> {
-        match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
-            _ => None,
-        }
-    }
-    match &function.args {
-        FunctionArguments::List(list) => list.args.iter().filter_map(plain).collect(),
-        _ => Vec::new(),
-    }
 }
 
 /// The arguments of a call of this function.

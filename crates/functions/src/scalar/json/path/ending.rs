@@ -1,0 +1,141 @@
+//! What a path may end with, to make a value of what it has found: a function, `.length()`, or several members, `['a', 'b']`.
+
+use super::{Children, Found, Step, place, quoted};
+use crate::scalar::cast::write_double;
+use crate::scalar::json::value::{Json, Kind, write_text};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// An object with these members alone.
+    Members(Vec<String>),
+    /// How many elements or members there are.
+    Length,
+    /// The names of the members.
+    Keys,
+    /// An element; negative places count from the end.
+    Element(i64),
+    /// Of the numbers among the elements, as a DOUBLE.
+    Summary(Summary),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Summary {
+    Min,
+    Max,
+    Sum,
+    Avg,
+    Stddev,
+}
+
+impl Ending {
+    /// The rest of a path, if it is one of these.
+    pub(super) fn parse(rest: &str) -> Result<Option<Self>, String> {
+        if let Some(names) = names(rest) {
+            return Ok(Some(Self::Members(names)));
+        }
+        let call = rest.strip_prefix('.').and_then(|call| call.strip_suffix(')')?.split_once('('));
+        let Some((name, argument)) = call.filter(|(name, _)| name.bytes().all(|byte| byte.is_ascii_alphabetic()))
+        else {
+            return Ok(None);
+        };
+        Ok(Some(match (name, argument.trim(), argument.trim().parse()) {
+            ("length" | "size", "", _) => Self::Length,
+            ("keys", "", _) => Self::Keys,
+            ("first", "", _) => Self::Element(0),
+            ("last", "", _) => Self::Element(-1),
+            ("index", _, Ok(place)) => Self::Element(place),
+            ("min", "", _) => Self::Summary(Summary::Min),
+            ("max", "", _) => Self::Summary(Summary::Max),
+            ("sum", "", _) => Self::Summary(Summary::Sum),
+            ("avg", "", _) => Self::Summary(Summary::Avg),
+            ("stddev", "", _) => Self::Summary(Summary::Stddev),
+            _ => return Err(format!("there is no function {name}({argument})")),
+        }))
+    }
+
+    /// What it makes of the one value that a path leads to.
+    pub(super) fn of_one<'a>(&self, value: &str) -> Found<'a> {
+        made(self.of(value))
+    }
+
+    /// What it makes of each of several values. Those that `..` has found are one list to a function.
+    pub(super) fn of_many<'a>(&self, values: &[&str], descended: bool) -> Found<'a> {
+        if descended && !matches!(self, Self::Members(_)) {
+            return made(self.of_elements(values));
+        }
+        let each: Vec<String> = values.iter().filter_map(|value| self.of(value)).collect();
+        Found::Made(format!("[{}]", each.join(",")))
+    }
+
+    fn of(&self, value: &str) -> Option<String> {
+        match (self, Kind::of(value)) {
+            (Self::Members(names), Kind::Object) => {
+                let member = |name: &String| {
+                    let value = Children::of(value, &Step::Member(name.clone())).pop()?;
+                    Some(format!("{}:{value}", in_quotes(name)))
+                };
+                Some(format!("{{{}}}", names.iter().filter_map(member).collect::<Vec<_>>().join(",")))
+            }
+            (Self::Keys, Kind::Object) => {
+                let names: Vec<String> = Json::names(value)?.iter().map(|name| in_quotes(name)).collect();
+                Some(format!("[{}]", names.join(",")))
+            }
+            (Self::Length, Kind::Object) | (_, Kind::List) => self.of_elements(&Children::of(value, &Step::All)),
+            _ => None,
+        }
+    }
+
+    fn of_elements(&self, elements: &[&str]) -> Option<String> {
+        match self {
+            Self::Members(_) | Self::Keys => None,
+            Self::Length => Some(elements.len().to_string()),
+            Self::Element(number) => elements.get(place(*number, elements.len())?).map(|element| (*element).to_owned()),
+            Self::Summary(summary) => {
+                let numbers: Vec<f64> = elements.iter().filter_map(|element| element.parse().ok()).collect();
+                let mut text = String::new();
+                write_double(summary.of(&numbers).filter(|number| number.is_finite())?, &mut text);
+                Some(text)
+            }
+        }
+    }
+}
+
+impl Summary {
+    fn of(self, numbers: &[f64]) -> Option<f64> {
+        let (all, count) = (numbers.iter().copied(), numbers.len() as f64);
+        let sum = all.clone().reduce(|sum, number| sum + number)?;
+        match self {
+            Self::Min => all.reduce(f64::min),
+            Self::Max => all.reduce(f64::max),
+            Self::Sum => Some(sum),
+            Self::Avg => Some(sum / count),
+            Self::Stddev => {
+                Some((all.map(|number| number * number).sum::<f64>() / count - sum * sum / count / count).sqrt())
+            }
+        }
+    }
+}
+
+fn made<'a>(value: Option<String>) -> Found<'a> {
+    value.map_or(Found::Error("the end of the path does not go with what it has found"), Found::Made)
+}
+
+fn in_quotes(name: &str) -> String {
+    let mut text = String::new();
+    write_text(name, &mut text);
+    text
+}
+
+/// `['a', 'b']`, with two names at least.
+fn names(text: &str) -> Option<Vec<String>> {
+    let mut rest = text.strip_prefix('.').unwrap_or(text).strip_prefix('[')?;
+    let mut names = Vec::new();
+    loop {
+        let (name, after) = quoted(rest.trim_start())?;
+        names.push(name);
+        match after.trim_start().strip_prefix(',') {
+            Some(more) => rest = more,
+            None => return (after.trim_start() == "]" && names.len() > 1).then_some(names),
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! `CURRENT_WATERMARK` has a value in calcs alone: other operators do not tell their conditions how far event time has come.
+
+use weir_functions::reads_watermark;
+use weir_types::{Code, Error, Result};
+
+use crate::lower::{EachKind, Node, NodeKind};
+
+/// Refuses a node that would ask for it elsewhere.
+pub(super) fn check(node: &Node) -> Result<()> {
+    let condition = match &node.kind {
+        NodeKind::Join(join) => join.condition.as_ref(),
+        NodeKind::Each(each) => match &each.what {
+            EachKind::Unnest { condition, .. } | EachKind::Lookup { filter: condition, .. } => condition.as_ref(),
+        },
+        _ => None,
+    };
+    if !condition.is_some_and(reads_watermark) {
+        return Ok(());
+    }
+    Err(Error::new(Code::Unsupported, "CURRENT_WATERMARK in the condition of a join is not supported")
+        .with_hint("Ask for it in a query before the join, or in the WHERE behind it."))
+}

@@ -1,0 +1,178 @@
+//! The clauses of JSON functions, as arguments.
+
+use sqlparser::ast::{self, BinaryOperator, CastKind, Expr};
+use sqlparser::dialect::{Dialect, GenericDialect, Precedence};
+use sqlparser::parser::Parser;
+use sqlparser::tokenizer::{Span, Token};
+
+use super::{Parsed, call, expect, null, text, words};
+use crate::syntax::reader::is_word;
+
+pub(super) fn is_json(parser: &mut Parser, left: &Expr, span: Span) -> Expr {
+    let kinds = ["VALUE", "SCALAR", "ARRAY", "OBJECT"];
+    let kind = kinds.into_iter().find(|kind| words(parser, &[kind])).unwrap_or("VALUE");
+    call("$is_json", span, vec![left.clone(), text(kind, span)])
+}
+
+/// A text and a path.
+fn document(parser: &mut Parser) -> Parsed<Vec<Expr>> {
+    let document = parser.parse_expr()?;
+    parser.expect_token(&Token::Comma)?;
+    Ok(vec![document, parser.parse_expr()?])
+}
+
+/// `RETURNING type`, as a NULL of that type; STRING if it is missing.
+fn returning(parser: &mut Parser, span: Span) -> Parsed {
+    let data_type = if words(parser, &["RETURNING"]) { parser.parse_data_type()? } else { ast::DataType::String(None) };
+    Ok(Expr::Cast { kind: CastKind::Cast, expr: Box::new(null(span)), data_type, array: false, format: None })
+}
+
+/// What `ON EMPTY` and `ON ERROR` say: for each a word, and a default if the word is `DEFAULT`.
+struct Behaviours {
+    empty: (&'static str, Option<Expr>),
+    error: (&'static str, Option<Expr>),
+}
+
+fn behaviours(parser: &mut Parser, known: &[&'static str], otherwise: &'static str) -> Parsed<Behaviours> {
+    let mut found = Behaviours { empty: (otherwise, None), error: (otherwise, None) };
+    while parser.peek_token_ref().token != Token::RParen {
+        let is_known = |word: &&&'static str| {
+            let parts: Vec<&str> = word.split(' ').collect();
+            words(parser, &parts)
+        };
+        let Some(word) = known.iter().find(is_known).copied() else {
+            return parser.expected_ref(&format!("{} or )", known.join(", ")), parser.peek_token_ref());
+        };
+        let default = if word == "DEFAULT" { Some(parser.parse_expr()?) } else { None };
+        if words(parser, &["ON", "EMPTY"]) {
+            found.empty = (word, default);
+        } else {
+            expect(parser, &["ON", "ERROR"])?;
+            found.error = (word, default);
+        }
+    }
+    parser.expect_token(&Token::RParen)?;
+    Ok(found)
+}
+
+pub(super) fn json_value(parser: &mut Parser, span: Span) -> Parsed {
+    let mut args = document(parser)?;
+    args.push(returning(parser, span)?);
+    let Behaviours { empty, error } = behaviours(parser, &["NULL", "ERROR", "DEFAULT"], "NULL")?;
+    for (word, default) in [empty, error] {
+        args.extend([text(word, span), default.unwrap_or_else(|| null(span))]);
+    }
+    Ok(call("$json_value", span, args))
+}
+
+pub(super) fn json_query(parser: &mut Parser, span: Span) -> Parsed {
+    let mut args = document(parser)?;
+    args.push(returning(parser, span)?);
+    let mut wrapper = "WITHOUT";
+    if words(parser, &["WITHOUT"]) || words(parser, &["WITH"]) {
+        let with = is_word(parser.get_current_token(), "WITH");
+        if words(parser, &["CONDITIONAL"]) {
+            wrapper = "CONDITIONAL";
+        } else if words(parser, &["UNCONDITIONAL"]) || with {
+            wrapper = "UNCONDITIONAL";
+        }
+        words(parser, &["ARRAY"]);
+        expect(parser, &["WRAPPER"])?;
+    }
+    let known = ["NULL", "EMPTY ARRAY", "EMPTY OBJECT", "ERROR"];
+    let Behaviours { empty, error } = behaviours(parser, &known, "NULL")?;
+    args.extend([text(wrapper, span), text(empty.0, span), text(error.0, span)]);
+    Ok(call("$json_query", span, args))
+}
+
+pub(super) fn json_exists(parser: &mut Parser, span: Span) -> Parsed {
+    let mut args = document(parser)?;
+    let Behaviours { empty: _, error } = behaviours(parser, &["TRUE", "FALSE", "UNKNOWN", "ERROR"], "FALSE")?;
+    args.push(text(error.0, span));
+    Ok(call("$json_exists", span, args))
+}
+
+/// `{ NULL | ABSENT } ON NULL` and the closing parenthesis, if they are next.
+fn on_null(parser: &mut Parser) -> Parsed<Option<&'static str>> {
+    let found = if words(parser, &["NULL", "ON", "NULL"]) {
+        Some("NULL")
+    } else if words(parser, &["ABSENT", "ON", "NULL"]) {
+        Some("ABSENT")
+    } else {
+        None
+    };
+    if found.is_some() || parser.peek_token_ref().token == Token::RParen {
+        parser.expect_token(&Token::RParen)?;
+        return Ok(Some(found.unwrap_or_default()));
+    }
+    Ok(None)
+}
+
+/// Members up to the closing parenthesis, and what becomes of nulls.
+fn members(
+    parser: &mut Parser,
+    span: Span,
+    default: &'static str,
+    member: impl Fn(&mut Parser) -> Parsed<Vec<Expr>>,
+) -> Parsed<Vec<Expr>> {
+    let mut args = vec![text(default, span)];
+    loop {
+        if let Some(nulls) = on_null(parser)? {
+            if !nulls.is_empty() {
+                args[0] = text(nulls, span);
+            }
+            return Ok(args);
+        }
+        if args.len() > 1 {
+            parser.expect_token(&Token::Comma)?;
+        }
+        args.extend(member(parser)?);
+    }
+}
+
+pub(super) fn json_object(parser: &mut Parser, span: Span) -> Parsed {
+    let args = members(parser, span, "NULL", |parser| {
+        let (key, value) = json_member(parser)?;
+        Ok(vec![key, value])
+    })?;
+    Ok(call("$json_object", span, args))
+}
+
+/// `[KEY] key VALUE value`, or `key : value`.
+fn json_member(parser: &mut Parser) -> Parsed<(Expr, Expr)> {
+    words(parser, &["KEY"]);
+    let key = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Colon))?;
+    if !parser.consume_token(&Token::Colon) {
+        expect(parser, &["VALUE"])?;
+    }
+    Ok((key, parser.parse_expr()?))
+}
+
+fn concat(left: Expr, right: Expr) -> Expr {
+    Expr::BinaryOp { left: Box::new(left), op: BinaryOperator::StringConcat, right: Box::new(right) }
+}
+
+pub(super) fn json_objectagg(parser: &mut Parser, span: Span) -> Parsed {
+    let (key, value) = json_member(parser)?;
+    let nulls = on_null(parser)?;
+    let Some(nulls) = nulls else { return parser.expected_ref(")", parser.peek_token_ref()) };
+    let mut value = call("$json_text", span, vec![value]);
+    if nulls != "ABSENT" {
+        value = call("COALESCE", span, vec![value, text("null", span)]);
+    }
+    let member = concat(call("JSON_STRING", span, vec![key]), concat(text(":", span), value));
+    Ok(call("$json_gathered", span, vec![call("ARRAY_AGG", span, vec![member])]))
+}
+
+pub(super) fn json_arrayagg(parser: &mut Parser, span: Span) -> Parsed {
+    let element = call("$json_text", span, vec![parser.parse_expr()?]);
+    let Some(nulls) = on_null(parser)? else { return parser.expected_ref(")", parser.peek_token_ref()) };
+    let mut joined = vec![call("ARRAY_AGG", span, vec![element]), text(",", span)];
+    joined.extend((nulls == "NULL").then(|| text("null", span)));
+    Ok(concat(text("[", span), concat(call("ARRAY_JOIN", span, joined), text("]", span))))
+}
+
+pub(super) fn json_array(parser: &mut Parser, span: Span) -> Parsed {
+    let args = members(parser, span, "ABSENT", |parser| Ok(vec![parser.parse_expr()?]))?;
+    Ok(call("$json_array", span, args))
+}

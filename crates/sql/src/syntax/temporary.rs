@@ -1,0 +1,95 @@
+//! Two tables of one name: a temporary table or view hides one that is not until it is dropped, and `REPLACE TABLE` drops one.
+//! Both are written out as statements, so that a name means one table to all that follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sqlparser::ast::Ident;
+
+use super::places::prefix;
+use super::statement::{Alter, Change, Statement, StatementKind};
+
+/// What the script has declared so far.
+#[derive(Default)]
+struct Names {
+    /// Whether what a name stands for is temporary.
+    visible: BTreeMap<String, bool>,
+    /// Those under which something is hidden.
+    hidden: BTreeSet<String>,
+}
+
+/// What is done before a statement, and after it.
+type Around = (Option<StatementKind>, Option<StatementKind>);
+
+/// The statements with what they imply.
+pub(crate) fn resolve(statements: Vec<Statement>) -> Vec<Statement> {
+    let (mut names, mut all) = (Names::default(), Vec::with_capacity(statements.len()));
+    for statement in statements {
+        let location = statement.location;
+        let implied = |kind| Statement { location, kind, hints: Vec::new() };
+        let (before, after) = names.note(&statement.kind);
+        all.extend(before.map(implied));
+        if let StatementKind::CreateTable(table) = &statement.kind
+            && table.replaces
+        {
+            all.push(implied(StatementKind::Drop { what: "table", name: table.name.clone(), if_exists: true }));
+        }
+        all.push(statement);
+        all.extend(after.map(implied));
+    }
+    all
+}
+
+impl Names {
+    fn note(&mut self, statement: &StatementKind) -> Around {
+        match statement {
+            StatementKind::CreateTable(table) => self.create(&table.name, table.is_temporary),
+            // `OR REPLACE` is about the view that can be seen.
+            StatementKind::CreateView(view) if view.replace && self.visible.contains_key(&view.name.value) => {
+                (None, None)
+            }
+            StatementKind::CreateView(view) => self.create(&view.name, view.is_temporary),
+            StatementKind::Drop { name, .. } => self.remove(name),
+            StatementKind::RenameView { from, to }
+            | StatementKind::AlterTable(Alter { table: from, change: Change::Rename(to), .. }) => {
+                if let Some(is_temporary) = self.visible.get(&from.value).copied() {
+                    self.visible.insert(to.value.clone(), is_temporary);
+                }
+                self.remove(from)
+            }
+            StatementKind::DropDatabase { name, .. } => {
+                let prefix = prefix(&name.value);
+                self.visible.retain(|table, _| !table.starts_with(&prefix));
+                self.hidden.retain(|table| !table.starts_with(&prefix));
+                (None, None)
+            }
+            _ => (None, None),
+        }
+    }
+
+    fn create(&mut self, name: &Ident, is_temporary: bool) -> Around {
+        let swap = || Some(StatementKind::Swap(name.value.clone()));
+        let visible = self.visible.entry(name.value.clone()).or_insert(is_temporary);
+        if *visible == is_temporary {
+            return (None, None);
+        }
+        *visible = true;
+        self.hidden.insert(name.value.clone());
+        (swap(), if is_temporary { None } else { swap() })
+    }
+
+    fn remove(&mut self, name: &Ident) -> Around {
+        self.visible.remove(&name.value);
+        if !self.hidden.remove(&name.value) {
+            return (None, None);
+        }
+        self.visible.insert(name.value.clone(), false);
+        (None, Some(StatementKind::Swap(name.value.clone())))
+    }
+}
+
+/// Exchanges what two maps have under a name.
+pub(crate) fn swap<T>(name: &str, visible: &mut BTreeMap<String, T>, hidden: &mut BTreeMap<String, T>) {
+    let (was_visible, was_hidden) = (visible.remove_entry(name), hidden.remove_entry(name));
+    visible.extend(was_hidden);
+    hidden.extend(was_visible);
+}
