@@ -23,6 +23,7 @@ use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::{Machine, now};
+use crate::snapshots::legacy::keep_types;
 use crate::snapshots::restore;
 use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
@@ -135,10 +136,11 @@ pub(crate) async fn new_job(
     store: &StoreClient,
     node: &Node<Machine>,
     request_id: RequestId,
-    request: pb::SubmitRequest,
+    mut request: pb::SubmitRequest,
     restoring: Option<(Restoring, Roots)>,
     ended: &BTreeSet<JobId>,
 ) -> Result<(NewJob, Vec<String>), Unprepared> {
+    let kept_types = keep_types(planner, &mut request, restoring.as_ref()).await;
     let (id, planned, graph) = script(planner, &request).await?;
     if graph.has_streams() {
         store.wait_ready(STORE_PATIENCE).await?;
@@ -182,7 +184,7 @@ pub(crate) async fn new_job(
         restore,
         allow_duplicates: request.allow_duplicates,
     };
-    Ok((job, planned.warnings))
+    Ok((job, planned.warnings.into_iter().chain(kept_types).collect()))
 }
 
 /// Plans a restore, and changes nothing.
@@ -191,9 +193,12 @@ pub(crate) async fn plan_restore(
     store: &StoreClient,
     node: &Node<Machine>,
     request: &pb::SubmitRequest,
-    (restoring, roots): (Restoring, Roots),
+    restoring: (Restoring, Roots),
     ended: &BTreeSet<JobId>,
 ) -> Result<RestorePlan, Unprepared> {
+    let request = &mut request.clone();
+    keep_types(planner, request, Some(&restoring)).await;
+    let (restoring, roots) = restoring;
     let (id, planned, graph) = script(planner, request).await?;
     restore::check_streams(store, &restoring).await?;
     let sources = sources::enumerate(store, &id, &graph, Names::LookOver(ended), true).await?;

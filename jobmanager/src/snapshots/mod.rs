@@ -2,6 +2,7 @@
 
 pub(crate) mod gc;
 pub(crate) mod import;
+pub(crate) mod legacy;
 pub(crate) mod moved;
 pub(crate) mod pins;
 pub(crate) mod restore;

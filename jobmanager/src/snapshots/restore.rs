@@ -39,7 +39,7 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 /// A snapshot as its files describe it.
 pub(crate) struct Held {
     manifest: Manifest,
-    tables: BTreeMap<OperatorUid, Vec<StateTable>>,
+    pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
 }
 
 /// Reads the manifest of the snapshot, and the headers of its files.
