@@ -13,20 +13,20 @@ use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
-use weir_sql::{PlanContext, Planned};
+use weir_sql::{Joins, PlanContext, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, RequestId};
+use weir_types::output::{CommittedSink, Place};
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
 use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::{Machine, now};
-use crate::snapshots::legacy::keep_types;
-use crate::snapshots::restore;
 use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
+use crate::snapshots::{fit, restore};
 use crate::tables::sources;
 
 /// Scripts that are planned at the same time; each takes a thread and memory.
@@ -73,6 +73,11 @@ impl Planner {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
+        self.plan_with(request, Joins::Anew).await
+    }
+
+    /// The same, with joins that are planned otherwise than those of a new job.
+    pub(crate) async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins) -> Result<Planned> {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
@@ -85,6 +90,7 @@ impl Planner {
             catalogue: self.node.read(|machine| machine.0.declared.of(&namespace)),
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
+            joins,
         };
         let permit = self.at_once.clone().acquire_owned().await;
         let mut planned = storage::blocking(move || {
@@ -136,18 +142,23 @@ pub(crate) async fn new_job(
     store: &StoreClient,
     node: &Node<Machine>,
     request_id: RequestId,
-    mut request: pb::SubmitRequest,
+    request: pb::SubmitRequest,
     restoring: Option<(Restoring, Roots)>,
     ended: &BTreeSet<JobId>,
 ) -> Result<(NewJob, Vec<String>), Unprepared> {
-    let kept_types = keep_types(planner, &mut request, restoring.as_ref()).await;
-    let (id, planned, graph) = script(planner, &request).await?;
+    let (id, mut planned, mut graph) = script(planner, &request).await?;
     if graph.has_streams() {
         store.wait_ready(STORE_PATIENCE).await?;
     }
-    if let Some((restoring, _)) = &restoring {
-        restore::check_streams(store, restoring).await?;
-    }
+    let restoring = match restoring {
+        None => None,
+        Some((restoring, roots)) => {
+            restore::check_streams(store, &restoring).await?;
+            let held = restore::read(&restoring, &roots).await?;
+            (planned, graph) = fit::fitted(&held, planner, &request, (planned, graph)).await;
+            Some((restoring, held))
+        }
+    };
     for warning in &planned.warnings {
         tracing::warn!(request = %request_id, warning, "the planner has a remark");
     }
@@ -156,8 +167,7 @@ pub(crate) async fn new_job(
     let store = &store.only(home.as_ref())?;
     let mut sources = sources::enumerate(store, &id, &graph, Names::TakeOver(ended), restoring.is_some()).await?;
     let mut restore = None;
-    if let Some((restoring, roots)) = restoring {
-        let held = restore::read(&restoring, &roots).await?;
+    if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
         let restoring = judged(node, restoring, &request, &planned, &graph);
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
@@ -184,7 +194,7 @@ pub(crate) async fn new_job(
         restore,
         allow_duplicates: request.allow_duplicates,
     };
-    Ok((job, planned.warnings.into_iter().chain(kept_types).collect()))
+    Ok((job, planned.warnings))
 }
 
 /// Plans a restore, and changes nothing.
@@ -193,16 +203,14 @@ pub(crate) async fn plan_restore(
     store: &StoreClient,
     node: &Node<Machine>,
     request: &pb::SubmitRequest,
-    restoring: (Restoring, Roots),
+    (restoring, roots): (Restoring, Roots),
     ended: &BTreeSet<JobId>,
 ) -> Result<RestorePlan, Unprepared> {
-    let request = &mut request.clone();
-    keep_types(planner, request, Some(&restoring)).await;
-    let (restoring, roots) = restoring;
     let (id, planned, graph) = script(planner, request).await?;
     restore::check_streams(store, &restoring).await?;
-    let sources = sources::enumerate(store, &id, &graph, Names::LookOver(ended), true).await?;
     let held = restore::read(&restoring, &roots).await?;
+    let (planned, graph) = fit::fitted(&held, planner, request, (planned, graph)).await;
+    let sources = sources::enumerate(store, &id, &graph, Names::LookOver(ended), true).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
     let restoring = judged(node, restoring, request, &planned, &graph);
     Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
@@ -216,12 +224,14 @@ fn judged(
     planned: &Planned,
     graph: &JobGraph,
 ) -> Restoring {
+    let sinks = CommittedSink::of(graph).into_iter().filter(|_| !request.allow_duplicates);
+    let places: Vec<Place> = sinks.map(|sink| sink.place).collect();
     let into = Into {
-        graph,
+        name: &graph.name,
         owner: &request.owner,
         namespace: &request.namespace,
         claim: planned.claim_mode,
-        allow_duplicates: request.allow_duplicates,
+        places: &places,
     };
     node.read(|machine| restoring.judged(now(), &machine.0, into))
 }

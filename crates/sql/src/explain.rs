@@ -15,7 +15,7 @@ use weir_types::graph::{
     AggregateSpec, CalcSpec, Edge, Exchange, Frame, JobGraph, JoinSpec, Operator, OperatorSpec, Output, OverMode,
     SourceSpec, TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
 };
-use weir_types::ids::{ChainId, OperatorId, Parallelism};
+use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
 
 use crate::relations::text::duration;
 use crate::relations::{Column, Origin, Table};
@@ -40,8 +40,15 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
 /// The chain of each operator, with its number of subtasks.
 type Chains = BTreeMap<OperatorId, (ChainId, Parallelism)>;
 
+/// Why joins are where they are.
+pub(crate) type Reasons = BTreeMap<OperatorUid, String>;
+
+fn reason<'r>(reasons: &'r Reasons, operator: &Operator) -> Option<&'r String> {
+    reasons.get(operator.uid.as_ref()?)
+}
+
 /// The plan for people.
-pub(crate) fn text(graph: &JobGraph) -> String {
+pub(crate) fn text(graph: &JobGraph, reasons: &Reasons) -> String {
     let chains = graph.chain_of_each();
     let mut out = String::new();
     let mut shown = BTreeSet::new();
@@ -49,6 +56,11 @@ pub(crate) fn text(graph: &JobGraph) -> String {
         if matches!(operator.spec, OperatorSpec::Sink(_)) {
             tree(graph, &chains, operator, None, 0, &mut shown, &mut out);
         }
+    }
+    let joins = graph.operators.iter().filter_map(|operator| Some((operator.id, reason(reasons, operator)?)));
+    for (place, (id, why)) in joins.enumerate() {
+        // Writing to a String cannot fail.
+        let _ = writeln!(out, "{}  [{id}] {why}", if place == 0 { "\nJoin order:\n" } else { "" });
     }
     out
 }
@@ -279,7 +291,7 @@ fn calls_text(calls: &[AggregateSpec], input: Option<&SchemaRef>) -> Option<Stri
 }
 
 /// The plan for programs.
-pub(crate) fn json(graph: &JobGraph) -> Value {
+pub(crate) fn json(graph: &JobGraph, reasons: &Reasons) -> Value {
     let chains = graph.chain_of_each();
     let operators: Vec<Value> = graph
         .operators
@@ -291,7 +303,7 @@ pub(crate) fn json(graph: &JobGraph) -> Value {
                 .map(|edge| json!({ "from": edge.from, "output": edge.output, "input": edge.input, "exchange": edge.exchange }))
                 .collect();
             let chain = chains.get(&operator.id);
-            json!({
+            let mut shown = json!({
                 "id": operator.id,
                 "uid": operator.uid,
                 "name": operator.name,
@@ -303,7 +315,11 @@ pub(crate) fn json(graph: &JobGraph) -> Value {
                 "columns": operator.schema.fields().iter()
                     .map(|field| json!({ "name": field.name(), "type": types::column(field) })).collect::<Vec<_>>(),
                 "inputs": inputs,
-            })
+            });
+            if let Some(why) = reason(reasons, operator) {
+                shown["join_order"] = json!(why);
+            }
+            shown
         })
         .collect();
     json!({ "name": graph.name, "operators": operators })

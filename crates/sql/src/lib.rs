@@ -29,6 +29,9 @@ mod query;
 // Relations become nodes of a dataflow, which know the changes that flow between them.
 mod lower;
 
+// Relations are rewritten before that, so that they cost less.
+mod optimize;
+
 // Nodes become the job graph.
 mod graph;
 
@@ -39,6 +42,7 @@ mod show;
 // Statement by statement, from the script to the plan.
 mod planner;
 
+pub use optimize::Joins;
 pub use planner::{PlanContext, Planned, plan};
 pub use settings::LEGACY_TYPES;
 pub use settings::names as setting_names;

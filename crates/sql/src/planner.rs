@@ -20,6 +20,7 @@ use crate::bind::cast::Assignment;
 use crate::bind::{Context, Scope, Value, malformed_pattern};
 use crate::error::{invalid, nearest, placed, start};
 use crate::lower::{Lowering, changelog};
+use crate::optimize::{Joins, Optimizer};
 use crate::query::Binder;
 use crate::relations::{Column, Kind, Origin, Rel, Table, column};
 use crate::settings::{LEGACY_TYPES, Settings};
@@ -46,6 +47,8 @@ pub struct PlanContext {
     pub session: Option<Session>,
     /// Under which name a client waits for the rows of a query; none: TaskManagers print them.
     pub client: Option<String>,
+    /// How joins are planned.
+    pub joins: Joins,
 }
 
 /// What a script asks for.
@@ -69,6 +72,8 @@ pub struct Planned {
     pub statements: usize,
     /// Whose a snapshot is from which the job is restored, if it is.
     pub claim_mode: ClaimMode,
+    /// Whether a job that is restored is to have the joins of its snapshot.
+    pub keeps_joins: bool,
     /// Whether the job is a query whose rows a client waits for.
     pub is_query: bool,
     /// How the rows of the query are sorted, as far as they show it: they do not come so.
@@ -86,6 +91,20 @@ struct Write {
     rel: Arc<Rel>,
     /// Where the script names the table.
     at: Location,
+}
+
+/// The job of some INSERTs.
+struct Job {
+    graph: JobGraph,
+    reasons: explain::Reasons,
+    /// What to tell the user about it.
+    remarks: Vec<String>,
+}
+
+impl Job {
+    fn explained(&self) -> (String, serde_json::Value) {
+        (explain::text(&self.graph, &self.reasons), explain::json(&self.graph, &self.reasons))
+    }
 }
 
 /// Plans a script.
@@ -169,7 +188,7 @@ impl<'a> Planner<'a> {
         let settings = Settings::of(context.defaults.iter().chain(&set).chain(&context.overrides))?;
         Ok(Self {
             context,
-            catalog: Catalog::default(),
+            catalog: Catalog::new(context.joins == Joins::AsWritten),
             set,
             settings,
             writes: Vec::new(),
@@ -408,12 +427,15 @@ impl<'a> Planner<'a> {
         Ok(write)
     }
 
-    /// The job of some INSERTs, and what to tell the user about it.
-    fn job(&self, writes: &[Write]) -> Result<(JobGraph, Vec<String>)> {
+    fn job(&self, writes: &[Write]) -> Result<Job> {
+        let written: Vec<&Arc<Rel>> = writes.iter().map(|write| &write.rel).collect();
+        let mut optimizer = Optimizer::new(&self.catalog, &self.context.joins, !self.settings.keeps_order, &written);
+        let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
         let mut lowering = Lowering::new(&self.catalog, self.time_zone());
-        for write in writes {
-            lowering.insert(&write.table, &write.rel, write.at)?;
+        for (write, rel) in writes.iter().zip(&rels) {
+            lowering.insert(&write.table, rel, write.at)?;
         }
+        let reasons = lowering.reasons();
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = self.settings.name.clone().or_else(|| self.context.job_name.clone());
         let name = name.unwrap_or_else(|| format!("insert-into {}", tables.join(", ")));
@@ -436,12 +458,11 @@ impl<'a> Planner<'a> {
             )
         };
         let remarks = told_apart.map(remark).collect();
-        Ok((graph, remarks))
+        Ok(Job { graph, reasons, remarks })
     }
 
     fn explain(&mut self, writes: &[Write]) -> Result<()> {
-        let (graph, _) = self.job(writes)?;
-        self.explained.push((explain::text(&graph), explain::json(&graph)));
+        self.explained.push(self.job(writes)?.explained());
         Ok(())
     }
 
@@ -449,20 +470,17 @@ impl<'a> Planner<'a> {
         let (session, changes) = self.settled(is_temporary);
         let is_query = self.context.client.is_some()
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
-        let (graph, remarks) = if self.writes.is_empty() {
-            (None, Vec::new())
-        } else {
-            self.job(&self.writes).map(|(graph, remarks)| (Some(graph), remarks))?
-        };
-        let claim_mode = self.settings.claim_mode;
+        let job = if self.writes.is_empty() { None } else { Some(self.job(&self.writes)?) };
+        let remarks = job.iter().flat_map(|job| job.remarks.clone());
+        let (claim_mode, keeps_joins) = (self.settings.claim_mode, !self.settings.plans_anew);
         let said = self.catalog.remarks.take();
         // A session hears of its settings when it makes them.
         let is_known = self.context.session.as_ref().is_some_and(|session| session.settings == self.set);
         let of_settings = self.settings.warnings.into_iter().filter(|_| !is_known);
         let warnings = of_settings.chain(said).chain(remarks).collect();
         let is_explain = !self.explained.is_empty();
-        let (explain, explain_json) = match (&graph, is_explain) {
-            (Some(graph), false) => (explain::text(graph), explain::json(graph)),
+        let (explain, explain_json) = match (&job, is_explain) {
+            (Some(job), false) => job.explained(),
             _ => {
                 let (texts, values): (Vec<_>, Vec<_>) = self.explained.into_iter().unzip();
                 (texts.join("\n"), serde_json::Value::Array(values))
@@ -470,7 +488,7 @@ impl<'a> Planner<'a> {
         };
         let show::Answer { text: shown, rows: shown_rows } = self.shown;
         Ok(Planned {
-            graph,
+            graph: job.map(|job| job.graph),
             explain,
             explain_json,
             shown,
@@ -479,6 +497,7 @@ impl<'a> Planner<'a> {
             warnings,
             statements,
             claim_mode,
+            keeps_joins,
             is_query,
             order: self.order,
             session,

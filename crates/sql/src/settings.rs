@@ -28,6 +28,10 @@ pub(crate) struct Settings {
     pub(crate) as_they_come: bool,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
+    /// Joins stay in the order of the script.
+    pub(crate) keeps_order: bool,
+    /// A job that is restored has the joins that a new one would have, whatever its snapshot has.
+    pub(crate) plans_anew: bool,
     restart: restart::Restart,
 }
 
@@ -81,6 +85,15 @@ const TEXTS: &[TextKey] = &[
             _ => return None,
         };
         Some(())
+    }),
+    ("table.optimizer.join-reorder-enabled", "'true' or 'false'", |settings, value| {
+        settings.keeps_order = value.eq_ignore_ascii_case("false");
+        // Scripts that ran while it was ignored may say anything.
+        Some(())
+    }),
+    ("execution.state-recovery.joins", "'KEEP' or 'PLAN_ANEW'", |settings, value| {
+        settings.plans_anew = value.eq_ignore_ascii_case("PLAN_ANEW");
+        is_one_of(value, &["KEEP", "PLAN_ANEW"])
     }),
     ("execution.state-recovery.claim-mode", CLAIM_MODES, claim_mode),
     ("execution.savepoint-restore-mode", CLAIM_MODES, claim_mode),
@@ -335,7 +348,7 @@ mod tests {
     #[test]
     fn options_that_tune_flink_are_ignored_with_a_warning() {
         for key in [
-            "table.optimizer.join-reorder-enabled",
+            "table.optimizer.reuse-source-enabled",
             "state.backend.type",
             "table.exec.async-lookup.timeout",
             "state.checkpoints.dir",

@@ -143,10 +143,13 @@ fn subqueries_of_where_are_semi_and_anti_joins() {
         joins("SELECT k FROM strict WHERE k NOT IN (SELECT k FROM strict)"),
         ["AntiJoin on k = k [k] of [k] and [k] [I,D]"]
     );
-    // Unknown is neither in nor out: all rows must be looked at.
+    // Unknown is neither in nor out: it is asked whether there are rows, and a NULL among them.
     assert_eq!(
         joins("SELECT k FROM a WHERE k NOT IN (SELECT k FROM b)"),
-        ["AntiJoin [k] of [k] and [k], if (left.k = right.k) IS NOT FALSE [I,D]"]
+        [
+            "AntiJoin on k = k [k] of [k] and [k] [I,D]",
+            "AntiJoin [k] of [k] and [$null], if right.$null OR left.k IS NULL [I,D]"
+        ]
     );
     assert_eq!(
         joins("SELECT k FROM a WHERE NOT EXISTS (SELECT 1 FROM b WHERE b.k = a.k) AND x > 3"),
@@ -367,10 +370,6 @@ fn what_joins_cannot_do_is_refused_with_its_place() {
         ("EXPLAIN SELECT a.x FROM a JOIN b", "column 32: JOIN without ON"),
         ("EXPLAIN SELECT a.x FROM a JOIN b ON a.k = TRUE", "column 37: BIGINT and BOOLEAN cannot be compared"),
         ("EXPLAIN SELECT a.x FROM a JOIN b USING (y)", "column 41: column y does not exist"),
-        (
-            "EXPLAIN SELECT a.x FROM a WHERE a.k = 1 OR a.x IN (SELECT x FROM b)",
-            "column 44: IN (SELECT …) here is not supported",
-        ),
         (
             "EXPLAIN SELECT a.x FROM a WHERE (k, x) IN (SELECT x FROM b)",
             "column 34: IN compares 2 values with a subquery of 1 columns",

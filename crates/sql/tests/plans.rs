@@ -448,11 +448,12 @@ fn an_aggregate_of_an_aggregate_takes_retractions_and_a_filter_needs_old_rows() 
 
 #[test]
 fn a_filter_by_the_key_needs_no_old_rows_and_a_printed_table_shows_them() {
-    let query = "SELECT * FROM (SELECT auction, MAX(price) FROM bid GROUP BY auction) WHERE auction > 5";
+    // What can fail stays behind the aggregate.
+    let query = "SELECT * FROM (SELECT auction, MAX(price) FROM bid GROUP BY auction) WHERE 10 / auction > 5";
     insta::assert_snapshot!(into("blackhole", "auction BIGINT, top BIGINT", query), @r#"
 [4] Sink(out) blackhole [auction, top] changelogMode=[I,UA] parallelism=1
   [3] Calc [auction, top] changelogMode=[I,UA] parallelism=1 → chained
-        where: auction > 5
+        where: (10 / auction) > 5
         select: auction, max$0 AS top
     [2] GroupAggregate by auction changelogMode=[I,UA] parallelism=1 → chained
           aggregates: MAX(price)
@@ -469,7 +470,7 @@ fn a_filter_by_the_key_needs_no_old_rows_and_a_printed_table_shows_them() {
     insta::assert_snapshot!(into("print", "auction BIGINT, top BIGINT", query), @r#"
 [4] Sink(out) print [auction, top] changelogMode=[I,UB,UA] parallelism=1
   [3] Calc [auction, top] changelogMode=[I,UB,UA] parallelism=1 → chained
-        where: auction > 5
+        where: (10 / auction) > 5
         select: auction, max$0 AS top
     [2] GroupAggregate by auction changelogMode=[I,UB,UA] parallelism=1 → chained
           aggregates: MAX(price)

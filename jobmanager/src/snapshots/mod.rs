@@ -1,8 +1,8 @@
 //! Snapshots on storage: written, found, copied, looked after and cleaned up.
 
+pub(crate) mod fit;
 pub(crate) mod gc;
 pub(crate) mod import;
-pub(crate) mod legacy;
 pub(crate) mod moved;
 pub(crate) mod pins;
 pub(crate) mod restore;

@@ -1,6 +1,6 @@
 //! Restores: what `-s` names is read, and planned by `weir_coordination::restore` before anything starts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_coordination::leader::Unprepared;
 use weir_coordination::metadata::{SourceRecord, Taken};
@@ -40,6 +40,13 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 pub(crate) struct Held {
     manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
+}
+
+impl Held {
+    /// Of all operators that have contributed.
+    pub(crate) fn uids(&self) -> BTreeSet<OperatorUid> {
+        self.manifest.operators.iter().map(|operator| operator.uid.clone()).collect()
+    }
 }
 
 /// Reads the manifest of the snapshot, and the headers of its files.

@@ -108,7 +108,8 @@ impl Context<'_> {
                 calls.len() - 1
             }))
         };
-        Self { calls: None, scalars: None, ..self }.collected(aggregate, name, arguments, &collect)
+        let scalars = self.scalars.and_then(|scalars| scalars.of_rows());
+        Self { calls: None, scalars, ..self }.collected(aggregate, name, arguments, &collect)
     }
 
     /// An aggregate whose arguments are bound here.

@@ -12,7 +12,7 @@ use weir_types::Result;
 use weir_types::graph::{RankFunction, WindowSpec};
 
 use super::navigation::Navigation;
-use super::scope::Scope;
+use super::scope::{Outer, Scope};
 use crate::error::start;
 use crate::relations::{Call, OverWindow, Role, Sort};
 
@@ -55,6 +55,8 @@ impl Value {
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) scope: Scope<'a>,
+    /// What a subquery can name beyond its own columns.
+    pub(crate) outer: Option<&'a Outer>,
     /// Place of the nearest enclosing construct that has one.
     pub(crate) at: Location,
     /// Where aggregate calls are collected; none: they are not allowed here.
@@ -78,7 +80,7 @@ pub(crate) struct Context<'a> {
 impl<'a> Context<'a> {
     pub(crate) fn new(scope: Scope<'a>, at: Location, time_zone: &'a str) -> Self {
         let (calls, overs, scalars, group_window, navigation, grouping) = (None, None, None, None, None, None);
-        Self { scope, at, calls, overs, scalars, group_window, navigation, grouping, time_zone, depth: 0 }
+        Self { scope, outer: None, at, calls, overs, scalars, group_window, navigation, grouping, time_zone, depth: 0 }
     }
 
     pub(super) fn at(self, expr: &ast::Expr) -> Self {
@@ -88,8 +90,11 @@ impl<'a> Context<'a> {
 
 /// Binds subqueries that stand for values.
 pub(crate) trait Subqueries {
-    /// The value that a subquery within such columns stands for: a placeholder until it is joined.
-    fn bind(&self, outer: Scope<'_>, query: &ast::Query, at: Location) -> Result<Value>;
+    /// The value of a subquery, of EXISTS, or of a comparison with the rows of one: a placeholder until it is joined.
+    fn bind(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<Value>;
+
+    /// Where those go that stand within an aggregate: they are asked for each row, not for each group.
+    fn of_rows(&self) -> Option<&dyn Subqueries>;
 }
 
 /// The column that stands for an aggregate call until the aggregate is planned.

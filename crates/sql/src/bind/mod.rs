@@ -25,7 +25,7 @@ mod special;
 
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::simplify::encoded_depth;
-use crate::relations::{column, internal};
+use crate::relations::{column, internal, substitute};
 use crate::syntax::places::{CATALOG, DATABASE};
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
@@ -43,7 +43,7 @@ pub(crate) use context::{
     Context, GroupKey, GroupWindow, Grouping, OverCall, OverFunction, Overs, Value, placeholder_index,
 };
 pub(crate) use predicates::malformed_pattern;
-pub(crate) use scope::{Relation, Scope};
+pub(crate) use scope::{Outer, Relation, Scope};
 
 /// Deepest nesting of an expression: what evaluates it walks it recursively on an ordinary stack.
 const DEPTH_MAX: u16 = 200;
@@ -51,9 +51,13 @@ const DEPTH_MAX: u16 = 200;
 /// Deepest nesting of its encoding, with room for what is put around it.
 const ENCODED_DEPTH_MAX: usize = 75;
 
-/// What is said of a name before a dot that means nothing.
-pub(crate) fn unknown_relation(name: &str) -> String {
-    format!("there is no table or column {name}")
+/// Whether an expression is a subquery, or asks one.
+pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
+    match expr {
+        ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. } => true,
+        ast::Expr::AnyOp { right, .. } | ast::Expr::AllOp { right, .. } => matches!(**right, ast::Expr::Subquery(_)),
+        _ => false,
+    }
 }
 
 impl<'a> Context<'a> {
@@ -137,8 +141,8 @@ impl<'a> Context<'a> {
             ast::Expr::Prefixed { prefix, value } if prefix.value.eq_ignore_ascii_case("_UTF8") => cx.bind(value),
             ast::Expr::Tuple(parts) => cx.row(parts),
             ast::Expr::Array(array) => cx.array(&array.elem),
-            ast::Expr::Subquery(query) => match cx.scalars {
-                Some(scalars) => scalars.bind(cx.scope, query, cx.at),
+            _ if is_subquery(expr) => match cx.scalars {
+                Some(scalars) => scalars.bind(cx, expr),
                 None => Err(cx.refuse(expr)),
             },
             other => Err(cx.refuse(other)),
@@ -148,16 +152,12 @@ impl<'a> Context<'a> {
     /// Expressions of SQL or of other dialects that are not bound.
     fn refuse(self, expr: &ast::Expr) -> weir_types::Error {
         let (what, hint) = match expr {
-            ast::Expr::InSubquery { .. } => {
-                ("IN (SELECT …) here", "Write it as a condition of WHERE, joined to others by AND.")
-            }
-            ast::Expr::Exists { .. } => ("EXISTS here", "Write it as a condition of WHERE, joined to others by AND."),
-            ast::Expr::Subquery(_) => (
-                "a subquery as a value here",
-                "It stands in SELECT, WHERE and HAVING, outside of aggregates. Elsewhere join it: FROM t CROSS JOIN (SELECT …).",
+            _ if is_subquery(expr) => (
+                "a subquery here",
+                "It stands in SELECT, ON, WHERE and HAVING. Select it in a query within this one, and name that column.",
             ),
             ast::Expr::AllOp { .. } | ast::Expr::AnyOp { .. } => {
-                ("a comparison with ALL or ANY rows here", "Write it as a condition of WHERE, joined to others by AND.")
+                ("ALL or ANY of anything but a subquery", "Write x IN (…), or ARRAY_CONTAINS(array, x).")
             }
             ast::Expr::Prefixed { .. } => {
                 ("TABLE t outside of a window function", "Write FROM TABLE(TUMBLE(TABLE t, …)).")
@@ -199,7 +199,14 @@ impl<'a> Context<'a> {
         if name.quote_style.is_none() && ["PROCTIME", "LOCALTIME"].contains(&name.value.to_uppercase().as_str()) {
             return Err(self.no_column(&name.value).with_hint(format!("Write {}().", name.value.to_uppercase())));
         }
-        Err(self.no_column(&name.value))
+        self.around(|cx| cx.identifier(name)).ok_or_else(|| self.no_column(&name.value))
+    }
+
+    /// What a name means in a query around this one.
+    fn around(self, bind: impl FnOnce(Context<'a>) -> Result<Value>) -> Option<Value> {
+        let Outer { row, columns, relations, outer } = self.outer?;
+        let value = bind(Self { scope: Scope { columns, relations }, outer: outer.as_deref(), ..self }).ok()?;
+        Some(Value { expr: substitute(&value.expr, &mut |index| row.value(index, &columns[index])), ..value })
     }
 
     fn find(&self, name: &str) -> Result<Option<usize>> {
@@ -280,8 +287,10 @@ impl<'a> Context<'a> {
         match self.find(&first.value)? {
             Some(index) => self.fields(self.column(index), rest),
             None if relation.is_some() => Err(self.no_column(&rest[0].value)),
-            None => Err(invalid(self.at, unknown_relation(&first.value))
-                .with_hint(self.no_column(&first.value).hint.unwrap_or_default())),
+            None => self.around(|cx| cx.compound(parts)).ok_or_else(|| {
+                invalid(self.at, format!("there is no table or column {}", first.value))
+                    .with_hint(self.no_column(&first.value).hint.unwrap_or_default())
+            }),
         }
     }
 

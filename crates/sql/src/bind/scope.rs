@@ -1,6 +1,19 @@
 //! What names stand for: the columns of the relations in FROM.
 
+use std::rc::Rc;
+
 use crate::relations::Column;
+use crate::relations::outer::OuterRow;
+
+/// Columns of a query around the one at hand: a name means one of them if it means nothing nearer.
+#[derive(Debug)]
+pub(crate) struct Outer {
+    pub(crate) row: OuterRow,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) relations: Vec<Relation>,
+    /// The query around that one.
+    pub(crate) outer: Option<Rc<Outer>>,
+}
 
 /// Columns that an expression can name.
 #[derive(Clone, Copy, Debug)]

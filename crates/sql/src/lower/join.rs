@@ -181,6 +181,7 @@ impl Lowering<'_> {
             retracting: [false; 2],
         });
         let uid = self.uids.of_aggregate(rel);
+        self.reasons.extend(join.placement.iter().map(|placement| (uid.clone(), placement.why.clone())));
         let ttls_ms = join.ttls_ms.iter().enumerate();
         self.ttls.extend(ttls_ms.filter_map(|(input, own)| Some((join_side(&uid, input), own.or(ttl_ms)?))));
         self.nodes.push(Node { kind, columns: out_columns, inputs, uid: Some(uid) });

@@ -26,6 +26,7 @@ pub(crate) struct Lowering<'a> {
     /// For the next operator that keeps state.
     pub(super) ttl_ms: Option<u64>,
     pub(super) ttls: BTreeMap<OperatorUid, u64>,
+    pub(super) reasons: BTreeMap<OperatorUid, String>,
     /// The first node of the INSERT at hand.
     pub(super) insert_from: usize,
     pub(super) joins: Vec<Joined>,
@@ -47,6 +48,7 @@ impl<'a> Lowering<'a> {
             aggregates,
             ttl_ms: None,
             ttls: BTreeMap::new(),
+            reasons: BTreeMap::new(),
             insert_from: 0,
             joins: Vec::new(),
             each,

@@ -35,6 +35,7 @@ use lowering::Piece;
 pub(crate) use lowering::Lowering;
 pub(crate) use node::{EachKind, EachNode, GroupNode, Input, JoinNode, Node, NodeKind, SinkNode, WindowNode};
 pub(crate) use pattern::{ConditionNode, PatternNode, VariableNode};
+pub(crate) use uid::uid_prefix;
 
 impl<'a> Lowering<'a> {
     /// `INSERT INTO table` of a relation that has the table's columns.
@@ -67,6 +68,11 @@ impl<'a> Lowering<'a> {
     /// How long the state of single operators lives, by uid, as hints say.
     pub(crate) fn state_ttls(&self) -> BTreeMap<OperatorUid, u64> {
         self.ttls.clone()
+    }
+
+    /// Why joins are where they are, by uid.
+    pub(crate) fn reasons(&self) -> BTreeMap<OperatorUid, String> {
+        self.reasons.clone()
     }
 
     fn sink(&mut self, table: &Arc<Table>, at: Location, columns: Vec<Column>, inputs: Vec<Input>, late: bool) {

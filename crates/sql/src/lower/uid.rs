@@ -1,4 +1,4 @@
-//! Stable names of what keeps state: a hash of what the script says, before any rule has touched it.
+//! Stable names of what keeps state: a hash of what the script says, and of where joins have been put.
 //!
 //! Taken in: what an operator is, its window, keys and aggregate calls resolved to columns of tables (computed columns to
 //! what they compute), and the uids of whatever keeps state above it; for tables, name, connector, and which stream or
@@ -8,6 +8,9 @@
 //!
 //! Operators that are equal in all of that are told apart by a hint, else by the sink that they lead to first, else by
 //! their order. The first of them has the plain uid.
+//!
+//! A join that the planner has moved has a uid that begins with a hash of which relations it joins. So a snapshot shows the order of
+//! its job's joins, and no state is taken for that of another order, even among joins of a table with itself.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -61,15 +64,16 @@ impl Uids {
             Kind::Join(join) => join.hint.as_deref(),
             _ => None,
         };
-        let uid = match hint {
+        let is_by_order = hint.is_none() && self.given.contains_key(&form);
+        let mut uid = match hint {
             Some(hint) => self.numbered(format!("{form}|hint {hint}")),
-            None if self.given.contains_key(&form) => {
-                let uid = self.numbered(format!("{form}|to {}", self.sink));
-                self.by_order.push(uid.clone());
-                uid
-            }
+            None if is_by_order => self.numbered(format!("{form}|to {}", self.sink)),
             None => self.numbered(form),
         };
+        if let Some(prefix) = place_of(rel).map(uid_prefix) {
+            uid.replace_range(..prefix.len(), &prefix);
+        }
+        self.by_order.extend(is_by_order.then(|| uid.clone()));
         self.aggregates.insert(Arc::as_ptr(rel), uid.clone());
         uid
     }
@@ -106,7 +110,7 @@ impl Uids {
             Kind::Aggregate { input, keys, sets, calls, .. } | Kind::Group { input, keys, sets, calls, .. } => {
                 (input, keys, sets, calls)
             }
-            Kind::Join(join) => return self.join_form(join),
+            Kind::Join(join) => return self.join_form(join) + place_of(rel).unwrap_or_default(),
             Kind::Pattern { input, pattern } => return self.pattern_form(input, pattern),
             _ => return self.column_form(rel, 0),
         };
@@ -151,7 +155,7 @@ impl Uids {
     /// What tells a join's state: whose rows it keeps, and by which keys. Where it knows how many partners a row has, what rows
     /// must fulfil to match counts as well.
     fn join_form(&self, join: &Join) -> String {
-        let Join { kind, left, right, keys, condition, bounds, hint: _, ttls_ms: _ } = join;
+        let Join { kind, left, right, keys, condition, bounds, hint: _, ttls_ms: _, placement: _ } = join;
         let sides = [left, right];
         let side = |number: usize, expr: &Expr| text(expr, &|index| self.column_form(sides[number], index));
         let keys: Vec<String> =
@@ -287,6 +291,17 @@ fn has_rows_of_above(rel: &Rel) -> bool {
         Kind::Union(inputs) => inputs.iter().all(|input| has_rows_of_above(input)),
         Kind::Each { .. } | Kind::Pattern { .. } | Kind::Join(_) => false,
     }
+}
+
+/// How the uid of a join of this name begins.
+pub(crate) fn uid_prefix(name: &str) -> String {
+    format!("{:08x}", xxh3_64(name.as_bytes()) >> 32)
+}
+
+/// Which relations a join brings together, if the planner has moved it.
+fn place_of(rel: &Rel) -> Option<&str> {
+    let Kind::Join(join) = &rel.kind else { return None };
+    join.placement.as_ref()?.name.as_deref()
 }
 
 fn hash(form: &str) -> OperatorUid {

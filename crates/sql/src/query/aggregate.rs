@@ -18,7 +18,7 @@ use super::group_names::written_out;
 use super::order::Selection;
 use super::over::with_calls;
 use super::projection::{Item, ItemExpr, calls_aggregates};
-use super::scalar::{Scalar, Scalars, resolve_scalars, with_scalars};
+use super::scalar::{Scalar, Scalars, with_scalars};
 use crate::bind::grouping::{groupable, set_marker};
 use crate::bind::over::resolve;
 use crate::bind::{Context, GroupKey, Grouping, OverCall, Overs, Value, placeholder_index};
@@ -50,11 +50,12 @@ impl Binder<'_> {
             return Ok(None);
         }
         let groups = &written_out(Context::new(source.scope(), at, self.time_zone), groups, &selection.items);
-        let (calls, overs, scalars) = (RefCell::new(Vec::new()), Overs::new(windows), Scalars::new(self));
+        let of_rows = Scalars::new(self);
+        let (calls, overs, scalars) = (RefCell::new(Vec::new()), Overs::new(windows), Scalars::of_groups(&of_rows));
         let grouped = self.group_window(source, groups, at)?;
         let group_window = grouped.as_ref().map(|(_, window)| *window);
         let source = grouped.as_ref().map_or(source, |(windowed, _)| windowed);
-        let plain = Context { group_window, ..Context::new(source.scope(), at, self.time_zone) };
+        let plain = Context { group_window, ..self.context(source.scope(), at) };
         let grouping = Grouping::bind(plain, groups, &source.rel.columns)?;
         let cx = Context { calls: Some(&calls), overs: Some(&overs), grouping: Some(&grouping), ..plain };
         let cx = Context { scalars: Some(&scalars), ..cx };
@@ -86,8 +87,9 @@ impl Binder<'_> {
         });
         let number = (!sets.is_empty()).then(|| (Value::new(set_marker(), DataType::Int64, false), "$set".to_owned()));
         let keys: Vec<(Value, String)> = keys.chain(number).collect();
-        let aggregate = aggregate_rel(source, &keys, sets, calls.into_inner(), windowed, hint);
         let behind = Behind { having, overs: overs.calls.take(), scalars: scalars.found() };
+        let (source, calls) = &of_rows.before_aggregate(source, calls.into_inner(), (windowed, at))?;
+        let aggregate = aggregate_rel(source, &keys, sets, calls.clone(), windowed, hint);
         Ok(Some(self.project(source, aggregate, &keys, &selection.items, bound, behind)?))
     }
 
@@ -122,7 +124,7 @@ impl Binder<'_> {
         let scalars = scalars.into_iter().map(|scalar| scalar.over(over)).collect::<Result<Vec<_>>>()?;
         let names = items.iter().map(Item::name).zip(values.iter().map(|value| &value.expr));
         let (mut input, scalars) = with_scalars(closing(named_calls(aggregate, keys.len(), names)), scalars)?;
-        let mut filter = predicate.map(|predicate| resolve_scalars(&predicate, &scalars)).transpose()?;
+        let mut filter = predicate.map(|predicate| scalars.resolve(&predicate));
         if !scalars.is_empty() {
             // So that it becomes a condition of the join.
             input = filtered(input, filter.take().into_iter().collect())?;
@@ -135,7 +137,7 @@ impl Binder<'_> {
         let (input, results) = with_calls(input, overs);
         let (mut exprs, mut columns) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
         for (index, (item, value)) in items.iter().zip(values).enumerate() {
-            let value = Value { expr: resolve_scalars(&resolve(&value.expr, &results)?, &scalars)?, ..value };
+            let value = Value { expr: scalars.resolve(&resolve(&value.expr, &results)?), ..value };
             columns.push(item.column(index, &value, &input.columns)?);
             exprs.push(value.expr);
         }

@@ -1,6 +1,7 @@
 //! What queries are bound against, and what FROM gives.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
@@ -9,9 +10,10 @@ use sqlparser::tokenizer::Location;
 use weir_types::graph::JoinKind;
 use weir_types::{Error, Result};
 
-use crate::bind::{Relation, Scope};
+use crate::bind::{Context, Outer, Relation, Scope};
 use crate::error::{invalid, nearest, refuse_if, start, unsupported};
 use crate::relations::join::join;
+use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
 use crate::tables::{Catalog, Entry};
 
@@ -24,6 +26,8 @@ pub(crate) struct Binder<'a> {
     pub(super) ctes: BTreeMap<String, Arc<Rel>>,
     /// Whether what is bound is read by another query.
     pub(crate) nested: bool,
+    /// What the queries around a subquery have.
+    outer: Option<Rc<Outer>>,
 }
 
 /// What FROM gives: the columns of all its relations.
@@ -52,12 +56,25 @@ impl Source {
 
 impl<'a> Binder<'a> {
     pub(crate) fn new(catalog: &'a Catalog, time_zone: &'a str) -> Self {
-        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false }
+        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None }
     }
 
     /// Binds queries that others read, as subqueries and views are.
     pub(crate) fn within(&self) -> Self {
         Self { nested: true, ..self.clone() }
+    }
+
+    /// Binds a subquery that may name these columns, as values of the row that is returned.
+    pub(super) fn correlated(&self, around: Scope<'_>) -> (Self, OuterRow) {
+        let row = OuterRow(self.catalog.number());
+        let (columns, relations) = (around.columns.to_vec(), around.relations.to_vec());
+        let outer = Some(Rc::new(Outer { row, columns, relations, outer: self.outer.clone() }));
+        (Self { outer, ..self.within() }, row)
+    }
+
+    /// Where an expression over these columns stands.
+    pub(super) fn context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
+        Context { outer: self.outer.as_deref(), ..Context::new(scope, at, self.time_zone) }
     }
 
     /// A table or view; by a name of one part also a common table expression.

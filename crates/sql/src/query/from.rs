@@ -11,6 +11,7 @@ use weir_types::graph::JoinKind;
 use super::binder::{Binder, Source, both, combined, relations};
 use super::lateral::is_lateral;
 use super::lookup::is_each;
+use super::subquery::has_subquery;
 use super::unnest::unnested;
 use crate::bind::{Context, Relation, Scope, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
@@ -81,9 +82,12 @@ impl Binder<'_> {
         let named = match constraint {
             JoinConstraint::None => return combined(kind, left, right, Vec::new()),
             JoinConstraint::On(condition) => {
+                if has_subquery(condition) {
+                    return self.join_asking(kind, [left, right], condition, at);
+                }
                 let (columns, relations) = (both(&left, &right), relations(&left, &right));
                 let scope = Scope { columns: &columns, relations: &relations };
-                let on = Context::new(scope, start(condition.span(), at), self.time_zone).condition(condition)?.expr;
+                let on = self.context(scope, start(condition.span(), at)).condition(condition)?.expr;
                 return combined(kind, left, right, vec![on]);
             }
             JoinConstraint::Using(names) => {

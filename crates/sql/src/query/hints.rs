@@ -1,4 +1,4 @@
-//! Hints of a query: `SELECT /*+ STATE_UID('name'), STATE_TTL('t' = '1 h') */ …`. Those that choose how Flink joins have no
+//! Hints of a query: `SELECT /*+ STATE_UID('name'), STATE_TTL('t' = '1 h'), JOIN_ORDER(b, a) */ …`. Those that choose how Flink joins have no
 //! effect, which the user is told; any other is refused.
 
 use std::cell::RefCell;
@@ -10,6 +10,7 @@ use weir_types::{Result, units};
 
 use super::binder::Source;
 use crate::error::{invalid, placed, refuse_if, start, unsupported};
+use crate::relations::join::region::{Region, Set, Step};
 use crate::relations::{Kind, Rel, join};
 
 /// What hints look like.
@@ -33,8 +34,9 @@ fn calls(hints: &[ast::OptimizerHint], at: Location) -> Result<Vec<(String, Stri
     let (mut calls, mut rest) = (Vec::new(), text);
     loop {
         let call = rest.split_once('(').and_then(|(name, rest)| Some((name, rest.split_once(')')?)));
-        let is_known =
-            |name: &str| ["STATE_UID", "STATE_TTL"].iter().chain(&WITHOUT_EFFECT).any(|known| *known == name);
+        let is_known = |name: &str| {
+            ["STATE_UID", "STATE_TTL", "JOIN_ORDER"].iter().chain(&WITHOUT_EFFECT).any(|known| *known == name)
+        };
         match call {
             Some((name, (arguments, behind))) if is_known(&name.trim().to_uppercase()) => {
                 calls.push((name.trim().to_uppercase(), arguments.trim().to_owned()));
@@ -64,6 +66,44 @@ pub(crate) fn uid_hint(hints: &[ast::OptimizerHint], at: Location) -> Result<Opt
         Some(name) => Ok(Some(name.to_owned())),
         None => Err(unsupported(at, format!("the query hint STATE_UID({name})"), UID_HINT)),
     }
+}
+
+/// Whether a query says in which order it joins.
+pub(super) fn has_join_order(select: &ast::Select) -> bool {
+    let calls = calls(&select.optimizer_hints, select.select_token.0.span.start).unwrap_or_default();
+    calls.iter().any(|(function, _)| function == "JOIN_ORDER")
+}
+
+/// The rows of FROM, joined as `JOIN_ORDER` says: the first relation that it names with the second, these with the third, and then
+/// with the others as FROM has them.
+pub(super) fn in_hinted_order(source: &Source, hints: &[ast::OptimizerHint], at: Location) -> Result<Arc<Rel>> {
+    let Some((_, names)) = calls(hints, at)?.into_iter().find(|(function, _)| function == "JOIN_ORDER") else {
+        return Ok(Arc::clone(&source.rel));
+    };
+    let region = Region::of(&source.rel, &|rel| matches!(rel.kind, Kind::Join(_)));
+    let mut order: Vec<Set> = Vec::new();
+    for name in names.split(',').map(|name| name.trim().trim_matches(['\'', '`'])) {
+        let relation = source.relations.iter().find(|relation| relation.name.as_deref() == Some(name));
+        let Some(first) = relation.and_then(|relation| relation.columns.first()) else {
+            return Err(invalid(at, format!("JOIN_ORDER names {name}, which this query does not read"))
+                .with_hint("Name the table as FROM does, by its alias if it has one."));
+        };
+        let set = region.reads(&region.exprs[*first]);
+        if order.contains(&set) || !set.is_power_of_two() {
+            return Err(invalid(at, format!("JOIN_ORDER cannot give {name} a place of its own")).with_hint(
+                "Name each relation once. Only inner joins that event time does not bound can be put in another order.",
+            ));
+        }
+        order.push(set);
+    }
+    let others: Vec<Set> = (0..region.relations.len()).map(|at| 1 << at).filter(|set| !order.contains(set)).collect();
+    let (mut joined, mut steps) = (order[0], Vec::new());
+    for set in order[1..].iter().chain(&others).copied() {
+        let sides = if joined.trailing_zeros() < set.trailing_zeros() { [joined, set] } else { [set, joined] };
+        steps.push(Step { sides, why: format!("as JOIN_ORDER({names}) says") });
+        joined |= set;
+    }
+    Ok(region.joined(steps))
 }
 
 /// How long the state over a query's tables lives, as its `STATE_TTL` says.

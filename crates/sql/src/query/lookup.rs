@@ -131,7 +131,7 @@ impl Binder<'_> {
         let each = Each::Lookup(Lookup { table, keys, filter, outer });
         let rel = Arc::new(Rel { kind: Kind::Each { input: left.rel, each }, columns: all });
         let rest = if outer { None } else { conjunction(of_row.into_iter().chain(rest)) };
-        Ok(Source { rel: filtered(rel, rest), relations })
+        Ok(Source { rel: rel.filter(rest), relations })
     }
 
     /// Whether a relation is a table as of an event time: rows meet its versions then, not what it holds now. Refuses times that
@@ -230,16 +230,6 @@ impl Parts {
         let (filter, of_row) = (conjunction(filters), conjunction(of_row));
         Self { keys, filter, of_row, rest: conjunction(rest) }
     }
-}
-
-/// The relation without the rows that do not fulfil the predicate.
-pub(super) fn filtered(rel: Arc<Rel>, predicate: Option<Expr>) -> Arc<Rel> {
-    if predicate.is_none() {
-        return rel;
-    }
-    let columns = rel.columns.clone();
-    let exprs = (0..columns.len()).map(column).collect();
-    Arc::new(Rel { kind: Kind::Calc { input: rel, predicate, exprs }, columns })
 }
 
 fn calls_proctime(expr: &Expr) -> bool {

@@ -9,13 +9,16 @@ mod from;
 mod group_names;
 mod group_window;
 pub(crate) mod hints;
+mod keyed;
 mod lateral;
 mod limit;
 mod lookup;
 mod match_recognize;
+mod on;
 mod order;
 mod over;
 mod projection;
+mod quantified;
 mod scalar;
 pub(crate) mod sets;
 mod subquery;
@@ -40,7 +43,7 @@ use hints::{StateTtls, UID_HINT, uid_hint};
 use order::{Order, Selection};
 use over::with_calls;
 use projection::refuse_exotic;
-use scalar::{Scalars, resolve_scalars, with_scalars};
+use scalar::{Scalars, with_scalars};
 
 pub(crate) use binder::{Binder, with_names};
 
@@ -132,10 +135,9 @@ impl<'a> Binder<'a> {
         refuse_exotic(select, at)?;
         let Select { distinct, projection, from, selection, group_by, having, .. } = select;
         let distinct = matches!(distinct, Some(ast::Distinct::Distinct));
-        let mut source = self.from(from, at)?;
-        if let Some(condition) = selection {
-            source = self.filter(source, condition, at)?;
-        }
+        let (mut source, asking) = self.filter(self.from(from, at)?, selection.as_ref(), at)?;
+        source.rel = hints::in_hinted_order(&source, &select.optimizer_hints, at)?;
+        source.rel = self.filter_by_subqueries(&source, &asking, at)?;
         ttls.give_joins(&mut source);
         let hint = uid_hint(&select.optimizer_hints, at)?;
         let (joins, mut hinted) = (from.len() > 1 || from.iter().any(|tables| !tables.joins.is_empty()), false);
@@ -178,7 +180,7 @@ impl<'a> Binder<'a> {
         at: Location,
     ) -> Result<Arc<Rel>> {
         let (overs, scalars) = (Overs::new(windows), Scalars::new(self));
-        let plain = Context::new(source.scope(), at, self.time_zone);
+        let plain = self.context(source.scope(), at);
         let cx = Context { overs: Some(&overs), scalars: Some(&scalars), ..plain };
         let values = selection.bind(cx)?;
         let qualified = selection.qualified(cx)?;
@@ -188,12 +190,12 @@ impl<'a> Binder<'a> {
         let mut exprs = Vec::with_capacity(items.len());
         let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {
-            let expr = resolve_scalars(&resolve(&value.expr, &results)?, &scalars)?;
+            let expr = scalars.resolve(&resolve(&value.expr, &results)?);
             let value = Value { expr, ..value };
             columns.push(item.column(index, &value, &input.columns)?);
             exprs.push(value.expr);
         }
-        let pass = |value: Value| resolve_scalars(&resolve(&value.expr, &results)?, &scalars);
+        let pass = |value: Value| resolve(&value.expr, &results).map(|expr| scalars.resolve(&expr));
         let predicate = qualified.map(pass).transpose()?;
         narrowed(Arc::new(Rel { kind: Kind::Calc { input, predicate, exprs }, columns }))
     }

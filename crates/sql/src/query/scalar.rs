@@ -1,152 +1,126 @@
 //! Subqueries that stand for a value: `price > (SELECT AVG(price) FROM bid)`.
 //!
 //! Each is joined to the rows around it as the one row that it has. Without a row it is NULL, but for aggregates that have a value
-//! of nothing, as COUNT has; rows that may be several are gathered first, so that a second one fails the job. WHERE may compare a
-//! row of the subquery with the one around it by equality: then there is a value for each key.
+//! of nothing, as COUNT has; rows that may be several are gathered first, so that a second one fails the job.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Schema};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Column as DfColumn, ScalarValue};
-use datafusion::logical_expr::{BinaryExpr, Case, ExprSchemable, Operator, lit};
+use datafusion::logical_expr::{Case, Operator, binary_expr, lit};
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, GroupByExpr, Ident, Query, Select, SetExpr, Spanned};
+use sqlparser::ast::{self, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, JoinKind, RankFunction};
 
 use super::binder::{Binder, Source};
-use super::order::{Order, Selection};
-use super::projection::{Item, looks_around, refuse_exotic};
-use super::subquery::{around, asks_in, has_scalar};
+use super::keyed::{Rows, single_select};
+use super::subquery::asks;
 use crate::bind::aggregates::result_type;
 use crate::bind::context::Subqueries;
-use crate::bind::grouping::groupable;
-use crate::bind::{Context, Relation, Scope, Value};
-use crate::error::{invalid, start, unsupported};
-use crate::relations::join::{Reads, filtered, join, of_right};
-use crate::relations::simplify::{conjuncts, simplify};
-use crate::relations::{Call, Column, Key, Kind, Rel, Role, column, internal, numbered_schema, substitute};
+use crate::bind::{Context, Value};
+use crate::error::{invalid, refuse_if, start, unsupported};
+use crate::relations::decorrelate::Correlated;
+use crate::relations::join::{filtered, join};
+use crate::relations::simplify::simplify;
+use crate::relations::{Call, Column, Kind, Rel, Role, column, columns_of, internal, substitute};
 
 /// Where the subqueries of an expression are collected.
 pub(crate) struct Scalars<'a> {
-    binder: &'a Binder<'a>,
+    pub(super) binder: &'a Binder<'a>,
     found: RefCell<Vec<Scalar>>,
+    of_rows: Option<&'a Scalars<'a>>,
 }
 
 /// See the module's documentation.
 pub(crate) struct Scalar {
-    /// Columns: the keys, the value, and TRUE if `missing` is wanted.
-    rel: Arc<Rel>,
+    /// Tells its placeholder from others.
+    number: usize,
+    /// One row at most for each key; the keys are its first columns.
+    rows: Correlated,
     /// What the keys must equal, over the columns around the subquery.
     keys: Vec<(Expr, Operator)>,
-    /// The value where there is no row, unless it is NULL.
-    missing: Option<Expr>,
-    at: Location,
+    /// What it names of the row around it, over the same columns.
+    named: BTreeMap<usize, Expr>,
+    /// Over the columns of its row, which are NULL where there is none.
+    value: Expr,
 }
 
-/// A subquery's rows: the keys by which they are asked for, then what it selects.
-pub(super) struct Rows {
-    pub(super) rel: Arc<Rel>,
-    pub(super) keys: Vec<(Expr, Operator)>,
-    /// A key has no more than one row.
-    pub(super) single: bool,
-    pub(super) order: Order,
-}
+/// The values of subqueries that have been joined, by the numbers of their placeholders.
+#[derive(Default)]
+pub(crate) struct Joined(BTreeMap<usize, Expr>);
 
 impl<'a> Scalars<'a> {
     pub(crate) fn new(binder: &'a Binder<'a>) -> Self {
-        Self { binder, found: RefCell::default() }
+        Self { binder, found: RefCell::default(), of_rows: None }
+    }
+
+    /// For what is selected of groups; the subqueries within aggregates go to `of_rows`.
+    pub(crate) fn of_groups(of_rows: &'a Scalars<'a>) -> Self {
+        Self { of_rows: Some(of_rows), ..Self::new(of_rows.binder) }
     }
 
     /// What was collected.
-    pub(crate) fn found(self) -> Vec<Scalar> {
-        self.found.into_inner()
+    pub(crate) fn found(&self) -> Vec<Scalar> {
+        self.found.take()
     }
-}
 
-impl Scalar {
-    /// The same subquery with what it is asked for over other columns.
-    pub(crate) fn over(self, mut rewrite: impl FnMut(&Expr, Location) -> Result<Expr>) -> Result<Self> {
-        let at = self.at;
-        let keys = self.keys.iter().map(|(key, op)| Ok((rewrite(key, at)?, *op))).collect::<Result<_>>()?;
-        Ok(Self { keys, ..self })
-    }
-}
-
-impl Subqueries for Scalars<'_> {
-    fn bind(&self, outer: Scope<'_>, query: &Query, at: Location) -> Result<Value> {
-        let (scalar, data_type) = self.binder.scalar(outer, query, at)?;
-        let nullable = scalar.missing.is_none();
-        let mut found = self.found.borrow_mut();
-        found.push(scalar);
-        let placeholder = Expr::Column(DfColumn::new_unqualified(format!("?{}", found.len() - 1)));
-        Ok(Value::new(placeholder, data_type, nullable))
-    }
-}
-
-/// The relation with subqueries joined to it, and the value of each.
-pub(crate) fn with_scalars(input: Arc<Rel>, scalars: Vec<Scalar>) -> Result<(Arc<Rel>, Vec<Expr>)> {
-    let (mut rel, mut values) = (input, Vec::with_capacity(scalars.len()));
-    for Scalar { rel: found, keys, missing, at: _ } in scalars {
-        let first = rel.columns.len();
-        let value = column(first + keys.len());
-        values.push(match missing {
-            None => value,
-            Some(missing) => {
-                let there = column(first + keys.len() + 1).is_not_null();
-                let when_then_expr = vec![(Box::new(there), Box::new(value))];
-                Expr::Case(Case { expr: None, when_then_expr, else_expr: Some(Box::new(missing)) })
+    /// The rows of an aggregate with the subqueries of its calls joined to them, and the calls over these.
+    pub(crate) fn before_aggregate(
+        &self,
+        source: &Source,
+        calls: Vec<Call>,
+        (windowed, at): (bool, Location),
+    ) -> Result<(Source, Vec<Call>)> {
+        for call in &calls {
+            let (mut own, mut outer) = (false, false);
+            for expr in call.argument.iter().chain(&call.filter) {
+                own |= expr.any_column_refs();
+                outer |= expr.contains_outer();
             }
+            // The standard makes it an aggregate of the query around.
+            let hint = "Aggregate in a query within that one, and name its column.";
+            refuse_if(outer && !own, at, "an aggregate of nothing but the row around a subquery", hint)?;
+        }
+        let (rel, joined) = with_scalars(Arc::clone(&source.rel), self.found())?;
+        let hint =
+            "Windows take rows once, and a subquery's value changes: join a table FOR SYSTEM_TIME AS OF instead.";
+        refuse_if(windowed && !joined.is_empty(), at, "a subquery within an aggregate over windows", hint)?;
+        let calls = calls.iter().map(|call| call.map(|expr| joined.resolve(expr))).collect();
+        Ok((Source { rel, relations: source.relations.clone() }, calls))
+    }
+
+    /// The placeholder for `value`, which is over the one row that `rows` has for each key. `further` are values of the row around
+    /// that are none of its columns.
+    pub(super) fn add(
+        &self,
+        (rows, keys): (Correlated, Vec<(Expr, Operator)>),
+        value: Expr,
+        further: &BTreeMap<usize, Expr>,
+    ) -> Expr {
+        let mut named: Vec<usize> = rows.row.read_by(&rows.rel).into_keys().collect();
+        rows.row.replace(&value, &mut |index| {
+            named.push(index);
+            column(index)
         });
-        let equal = |(index, (key, op)): (usize, (Expr, Operator))| {
-            Expr::BinaryExpr(BinaryExpr::new(Box::new(key), op, Box::new(column(first + index))))
-        };
-        rel = join(JoinKind::Left, rel, found, keys.into_iter().enumerate().map(equal).collect(), None)?;
-    }
-    Ok((rel, values))
-}
-
-/// Replaces the placeholders of subqueries by their values.
-pub(crate) fn resolve_scalars(expr: &Expr, values: &[Expr]) -> Result<Expr> {
-    if values.is_empty() {
-        return Ok(expr.clone());
-    }
-    let replaced = expr.clone().transform(|expr| {
-        let index = match &expr {
-            Expr::Column(column) => column.name.strip_prefix('?').and_then(|index| index.parse::<usize>().ok()),
-            _ => None,
-        };
-        Ok(match index.and_then(|index| values.get(index)) {
-            Some(value) => Transformed::new(value.clone(), true, TreeNodeRecursion::Jump),
-            None => Transformed::no(expr),
-        })
-    });
-    replaced.data().map_err(internal)
-}
-
-impl Binder<'_> {
-    /// The rows that pass a condition with subqueries in it.
-    pub(super) fn compare(&self, source: &Source, condition: &ast::Expr, at: Location) -> Result<Arc<Rel>> {
-        let scalars = Scalars::new(self);
-        let plain = Context::new(source.scope(), start(condition.span(), at), self.time_zone);
-        let condition = Context { scalars: Some(&scalars), ..plain }.condition(condition)?.expr;
-        let (joined, values) = with_scalars(Arc::clone(&source.rel), scalars.found())?;
-        filtered(joined, vec![resolve_scalars(&condition, &values)?])
+        let named = named.into_iter().map(|at| (at, further.get(&at).cloned().unwrap_or_else(|| column(at)))).collect();
+        let number = self.binder.catalog.number();
+        self.found.borrow_mut().push(Scalar { number, rows, keys, named, value });
+        Expr::Column(DfColumn::new_unqualified(format!("?{number}")))
     }
 
-    /// A subquery within such columns, and the type of its value.
-    fn scalar(&self, outer: Scope<'_>, query: &Query, at: Location) -> Result<(Scalar, DataType)> {
+    /// `(SELECT …)`
+    fn scalar(&self, cx: Context<'_>, query: &Query) -> Result<Value> {
+        let at = cx.at;
         let unordered = query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
-        let Rows { mut rel, keys, single, order: _ } = match single_select(query).filter(|_| unordered) {
-            Some(select) => self.rows_for(outer, select, &[], at)?,
-            None => {
-                let rel = self.alone(outer, query, at)?;
-                Rows { single: is_single(&rel), rel, keys: Vec::new(), order: Order::default() }
-            }
+        let Rows { mut rel, row, keys, aggregates, order: _ } = match single_select(query).filter(|_| unordered) {
+            Some(select) => self.binder.rows_by_key(cx.scope, select, &[], at)?,
+            None => self.binder.rows(cx.scope, query, at)?,
         };
         let width = keys.len();
         if rel.columns.len() != width + 1 {
@@ -154,108 +128,108 @@ impl Binder<'_> {
             return Err(invalid(at, format!("a subquery that stands for a value selects {selected} columns"))
                 .with_hint("Select one."));
         }
-        let mut missing = None;
-        if single {
-            missing = value_of_nothing(&rel, width)?;
+        let (data_type, mut value) = (rel.columns[width].data_type.clone(), column(width));
+        let (mut nullable, mut knows_nothing) = (true, true);
+        if !aggregates && !(keys.is_empty() && is_single(&rel)) {
+            // Two rows of a key that nobody asks for are no fault.
+            let is_asked = !row.read_by(&rel).is_empty() || (width > 0 && !self.binder.catalog.as_written);
+            (rel, value) = gathered(rel, (width, is_asked), at)?;
+        } else if let Some(missing) = value_of_nothing(&rel, width)? {
+            let there = (lit(true), Column::plain("$there", DataType::Boolean, false));
+            let passed: Vec<_> = (0..).map(column).zip(rel.columns.iter().cloned()).chain([there]).collect();
+            rel = rel.project(passed);
+            nullable = missing.contains_outer();
+            let when_then_expr = vec![(Box::new(column(width + 1).is_not_null()), Box::new(value))];
+            value = Expr::Case(Case { expr: None, when_then_expr, else_expr: Some(Box::new(missing)) });
         } else {
-            rel = gathered(rel, width, at)?;
+            knows_nothing = aggregate_of(&rel, width).is_some();
         }
-        let data_type = rel.columns[width].data_type.clone();
-        if missing.is_some() {
-            let exprs = (0..=width).map(column).chain([lit(true)]).collect();
-            let mut columns = rel.columns.clone();
-            columns.push(Column::plain("$there", DataType::Boolean, false));
-            rel = Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns });
-        }
-        Ok((Scalar { rel, keys, missing, at }, data_type))
-    }
-
-    /// A SELECT whose WHERE may name columns of the rows around it.
-    pub(super) fn rows_for(
-        &self,
-        outer: Scope<'_>,
-        select: &Select,
-        sorts: &[ast::OrderByExpr],
-        at: Location,
-    ) -> Result<Rows> {
-        let at = start(select.select_token.0.span, at);
-        refuse_exotic(select, at)?;
-        let inner = self.from(&select.from, at)?;
-        let width = outer.columns.len();
-        let (columns, relations) = around(outer, &inner);
-        let cx = Context::new(Scope { columns: &columns, relations: &relations }, at, self.time_zone);
-        let (mut own, mut keys): (Vec<Expr>, Vec<Key>) = (Vec::new(), Vec::new());
-        if let Some(condition) = &select.selection {
-            for part in conjuncts(&cx.condition(condition)?.expr) {
-                match (Reads::of(&part, width), Key::of(&part, width)) {
-                    (Reads::Neither | Reads::Right, _) => own.push(of_right(&part, width)),
-                    (_, Some(key)) if keys.contains(&key) => {}
-                    (_, Some(key)) => keys.push(key),
-                    (_, None) => {
-                        let what = "comparing rows of this subquery with those around it by anything but =";
-                        let hint = "Join the tables, and aggregate by a key of the rows around.";
-                        return Err(unsupported(start(condition.span(), at), what, hint));
-                    }
-                }
-            }
-        }
-        let mut source = Source { rel: filtered(inner.rel, own)?, relations: inner.relations };
-        let selected = self.expand(&select.projection, &source, at)?;
-        let groups = self.with_keys(&mut source, &keys, at)?;
-        let first = source.rel.columns.len() - keys.len();
-        let of_key = |index: usize| Item::of_column(first + index, &source.rel.columns[first + index], at);
-        let items: Vec<Item<'_>> = (0..keys.len()).map(of_key).chain(selected).collect();
-        let (windows, mut selection) = (&select.named_window, Selection::new(items, sorts, false));
-        let aggregated = match select.projection.iter().any(|item| looks_around(item, false)) {
-            true => self.aggregate(&source, &groups, &mut selection, None, (windows, None), at)?,
-            false => None,
-        };
-        let single = aggregated.is_some();
-        let rel = match aggregated {
-            Some(rel) => rel,
-            None => self.items(source, &mut selection, windows, at)?,
-        };
-        let op = |key: &Key| if key.nulls_equal { Operator::IsNotDistinctFrom } else { Operator::Eq };
-        let keys = keys.into_iter().map(|key| (key.sides[0].clone(), op(&key))).collect::<Vec<_>>();
-        Ok(Rows { single: single || (keys.is_empty() && is_single(&rel)), rel, keys, order: selection.order })
-    }
-
-    /// Adds the keys of a subquery to its columns, and answers how to group by them.
-    fn with_keys(&self, source: &mut Source, keys: &[Key], at: Location) -> Result<Vec<ast::Expr>> {
-        if keys.is_empty() {
-            return Ok(Vec::new());
-        }
-        let first = source.rel.columns.len();
-        let schema = numbered_schema(&source.rel.columns)?;
-        let mut exprs: Vec<Expr> = (0..first).map(column).collect();
-        let mut columns = source.rel.columns.clone();
-        let mut groups = Vec::with_capacity(keys.len());
-        for (index, key) in keys.iter().enumerate() {
-            let (expr, name) = (&key.sides[1], format!("$key{index}"));
-            let data_type = expr.get_type(&schema).map_err(internal)?;
-            let found = Column::plain(&name, data_type, expr.nullable(&schema).map_err(internal)?);
-            groupable(&Value::new(expr.clone(), found.data_type.clone(), found.nullable), at)?;
-            exprs.push(expr.clone());
-            columns.push(found);
-            groups.push(ast::Expr::Identifier(Ident::new(name)));
-        }
-        let input = Arc::clone(&source.rel);
-        source.relations.push(Relation::new(None, first..columns.len()));
-        source.rel = Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns });
-        Ok(groups)
+        let rows = Correlated { rel, row, knows_nothing, at };
+        Ok(Value::new(self.add((rows, keys), value, &BTreeMap::new()), data_type, nullable))
     }
 }
 
-/// A subquery that is one SELECT without anything that a key of its rows would change the meaning of, ORDER BY and LIMIT aside.
-pub(super) fn single_select(query: &Query) -> Option<&Select> {
-    let Query { with: None, body, .. } = query else { return None };
-    let SetExpr::Select(select) = body.as_ref() else { return None };
-    let ungrouped = matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
-    let ungrouped = ungrouped && select.qualify.is_none();
-    let plain = ungrouped && select.distinct.is_none() && select.having.is_none() && select.optimizer_hints.is_empty();
-    // Subqueries of its own are asked where they stand.
-    let asking = select.selection.iter().any(|condition| asks_in(condition) || has_scalar(condition));
-    (plain && !asking && !select.from.is_empty()).then_some(select)
+impl Subqueries for Scalars<'_> {
+    fn bind(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<Value> {
+        match (expr, asks(expr)) {
+            (ast::Expr::Subquery(query), _) => self.scalar(cx, query),
+            (_, Some(asks)) => self.quantified(cx, &asks),
+            (_, None) => {
+                let hint = "They take =, <>, <, <=, > and >=; several values at once take = ANY and <> ALL.";
+                Err(unsupported(cx.at, "this comparison with ALL or ANY rows", hint))
+            }
+        }
+    }
+
+    fn of_rows(&self) -> Option<&dyn Subqueries> {
+        self.of_rows.map(|scalars| scalars as &dyn Subqueries)
+    }
+}
+
+impl Scalar {
+    /// The same subquery with what it is asked for over other columns.
+    pub(crate) fn over(mut self, mut rewrite: impl FnMut(&Expr, Location) -> Result<Expr>) -> Result<Self> {
+        for expr in self.keys.iter_mut().map(|(key, _)| key).chain(self.named.values_mut()) {
+            *expr = rewrite(expr, self.rows.at)?;
+        }
+        Ok(self)
+    }
+
+    /// The columns around it by which it is asked.
+    pub(super) fn reads(&self, into: &mut impl FnMut(usize)) {
+        self.keys.iter().map(|(key, _)| key).chain(self.named.values()).for_each(|expr| columns_of(expr, into));
+    }
+}
+
+/// The relation with subqueries joined to it, and their values.
+pub(crate) fn with_scalars(input: Arc<Rel>, scalars: Vec<Scalar>) -> Result<(Arc<Rel>, Joined)> {
+    let (mut rel, mut joined) = (input, Joined::default());
+    for scalar in scalars {
+        // It may be asked for the value of an earlier one.
+        let Scalar { number, rows, keys, named, value } = scalar.over(|expr, _| Ok(joined.resolve(expr)))?;
+        let first = rel.columns.len();
+        let named = |index: usize| named.get(&index).cloned().unwrap_or_else(|| column(index));
+        let value = rows.row.replace(&substitute(&value, &mut |index| column(first + index)), &mut &named);
+        joined.0.insert(number, value);
+        let (found, asked) = rows.joinable(&rel, &named)?;
+        let keys = keys.into_iter().zip(first..).map(|((key, op), index)| binary_expr(key, op, column(index)));
+        rel = join(JoinKind::Left, rel, found, keys.chain(asked).collect(), None)?;
+    }
+    Ok((rel, joined))
+}
+
+impl Joined {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Replaces the placeholders of subqueries by their values.
+    pub(crate) fn resolve(&self, expr: &Expr) -> Expr {
+        self.resolve_as(expr, &Expr::clone)
+    }
+
+    /// The same where the joined rows are a part of wider ones.
+    pub(super) fn resolve_as(&self, expr: &Expr, moved: &dyn Fn(&Expr) -> Expr) -> Expr {
+        let value = |expr: &Expr| match expr {
+            Expr::Column(column) => self.0.get(&column.name.strip_prefix('?')?.parse().ok()?),
+            _ => None,
+        };
+        let replaced =
+            expr.clone().transform(|expr| Ok(value(&expr).map(moved).map_or(Transformed::no(expr), Transformed::yes)));
+        // The closure never fails, and neither does a traversal by itself.
+        replaced.data().unwrap_or_else(|_| expr.clone())
+    }
+}
+
+impl Binder<'_> {
+    /// The rows that pass a condition with subqueries in it.
+    pub(super) fn compare(&self, source: &Source, condition: &ast::Expr, at: Location) -> Result<Arc<Rel>> {
+        let scalars = Scalars::new(self);
+        let plain = self.context(source.scope(), start(condition.span(), at));
+        let condition = Context { scalars: Some(&scalars), ..plain }.condition(condition)?.expr;
+        let (rel, joined) = with_scalars(Arc::clone(&source.rel), scalars.found())?;
+        filtered(rel, vec![joined.resolve(&condition)])
+    }
 }
 
 /// Whether a relation has one row at most.
@@ -266,21 +240,24 @@ fn is_single(rel: &Rel) -> bool {
         Kind::Rank { ranking, .. } => {
             ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber && ranking.to == Some(ranking.from)
         }
-        Kind::Scan(table) => table.kind().rows_max(&table.connector).is_some_and(|rows| rows <= 1),
+        Kind::Scan(table) => table.is_single_row(),
         _ => false,
     }
+}
+
+/// What a relation selects behind so many keys of an aggregate by these alone, with that aggregate and its calls.
+fn aggregate_of(rel: &Rel, keys: usize) -> Option<(&Expr, &Rel, &[Call])> {
+    let Kind::Calc { input, predicate: None, exprs } = &rel.kind else { return None };
+    let Kind::Group { keys: grouped, calls, .. } = &input.kind else { return None };
+    (grouped.len() == keys).then(|| (&exprs[keys], input.as_ref(), calls.as_slice()))
 }
 
 /// What an aggregate behind so many keys gives for no rows, unless it is NULL. It is also where that cannot be computed, as a ratio of
 /// counts: rows of the subquery may just not have come yet.
 fn value_of_nothing(rel: &Rel, keys: usize) -> Result<Option<Expr>> {
-    let Kind::Calc { input, predicate: None, exprs } = &rel.kind else { return Ok(None) };
-    let Kind::Group { keys: grouped, calls, .. } = &input.kind else { return Ok(None) };
-    if grouped.len() != keys {
-        return Ok(None);
-    }
+    let Some((value, input, calls)) = aggregate_of(rel, keys) else { return Ok(None) };
     let mut failed = None;
-    let of_nothing = substitute(&exprs[keys], &mut |index| {
+    let of_nothing = substitute(value, &mut |index| {
         let counts = index.checked_sub(keys).and_then(|call| calls.get(call)).map(|call| call.function);
         if counts == Some(AggregateFunction::Count) {
             return lit(0_i64);
@@ -316,30 +293,28 @@ fn is_computable(expr: &Expr) -> bool {
     expr.ok().zip(row.ok()).is_none_or(|(expr, row)| expr.evaluate(&row).is_ok())
 }
 
-/// The only row of each key; several fail the job.
-fn gathered(rel: Arc<Rel>, width: usize, at: Location) -> Result<Arc<Rel>> {
+/// One row for each key, and the value of the only row that the key had; several fail the job, if `is_asked` only once
+/// a row is joined with them.
+fn gathered(rel: Arc<Rel>, (width, is_asked): (usize, bool), at: Location) -> Result<(Arc<Rel>, Expr)> {
     let value = &rel.columns[width];
     let Some(data_type) = result_type(AggregateFunction::ArrayAgg, &value.data_type) else {
         let what = format!("a subquery that stands for a value of {}", weir_functions::types::name(&value.data_type));
         return Err(unsupported(at, what, "Select a field of it, or join the tables."));
     };
-    let list = Column::plain("$rows", data_type.clone(), true);
     let columns = rel.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() });
     let columns: Vec<Column> = columns.collect();
-    let call = Call {
-        function: AggregateFunction::ArrayAgg,
-        argument: Some(column(width)),
-        distinct: false,
-        filter: None,
-        data_type,
-        nullable: true,
-    };
-    let keys = (0..width).map(column).collect();
-    let kind = Kind::Group { input: rel, keys, sets: Vec::new(), calls: vec![call], hint: None, window_end: None };
-    let grouped = columns[..width].iter().cloned().chain([list]).collect();
-    let input = Arc::new(Rel { kind, columns: grouped });
-    let only = weir_functions::registry().function("$only").map_err(internal)?;
-    let exprs = (0..width).map(column).chain([only.call(vec![column(width)])]).collect();
-    let columns = columns.into_iter().map(|column| Column { nullable: true, ..column }).collect();
-    Ok(Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns }))
+    let keys = (0..width).map(column).zip(columns.iter().cloned()).collect();
+    let mut grouped = rel.group(keys, vec![Call::of(AggregateFunction::ArrayAgg, column(width), data_type)]);
+    "$rows".clone_into(&mut Arc::make_mut(&mut grouped).columns[width].name);
+    let only = weir_functions::registry().function("$only").map_err(internal)?.call(vec![column(width)]);
+    if is_asked {
+        return Ok((grouped, only));
+    }
+    let columns = columns.into_iter().map(|column| Column { nullable: true, ..column });
+    Ok((grouped.project((0..width).map(column).chain([only]).zip(columns)), column(width)))
+}
+
+/// Whether an expression waits for a subquery to be joined.
+pub(super) fn has_placeholder(expr: &Expr) -> bool {
+    expr.column_refs().iter().any(|column| column.name.starts_with('?'))
 }

@@ -142,14 +142,8 @@ fn filtered(kind: JoinKind, left: Arc<Rel>, right: Arc<Rel>, at: Location) -> Re
         Expr::BinaryExpr(BinaryExpr::new(Box::new(column(index)), op, Box::new(column(width + index))))
     };
     let on = (0..width).map(equal).collect();
-    distinct(join(kind, timeless(left), timeless(right), on, None)?, None, at)
-}
-
-/// The same rows, to whose times nothing goes by any more: an equal row may come at any time.
-fn timeless(rel: Arc<Rel>) -> Arc<Rel> {
-    let columns: Vec<Column> = rel.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() }).collect();
-    let exprs = (0..columns.len()).map(column).collect();
-    Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns })
+    // An equal row may come at any time.
+    distinct(join(kind, left.timeless(), right.timeless(), on, None)?, None, at)
 }
 
 /// Each distinct row so many times as `copies` makes of how often it is in each relation.

@@ -1,31 +1,51 @@
 //! `x IN (SELECT …)`, `EXISTS (SELECT …)` and `x > ALL (SELECT …)` as conditions of WHERE: joins that give rows of the left
 //! relation only.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
-use sqlparser::ast::{self, BinaryOperator, GroupByExpr, Query, Select, SetExpr, Spanned, UnaryOperator};
+use sqlparser::ast::{self, BinaryOperator, GroupByExpr, Query, Select, SelectItem, SetExpr, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Location;
+use weir_types::Result;
 use weir_types::graph::JoinKind;
-use weir_types::{Code, Error, Result};
 
 use super::binder::{Binder, Source};
-use super::hints::{StateTtls, uid_hint};
+use super::hints::{StateTtls, has_join_order, uid_hint};
 use super::projection::{looks_around, refuse_exotic};
-use crate::bind::{Context, Relation, Scope, Value, unknown_relation};
+use crate::bind::{Context, Relation, Scope, Value, is_subquery};
 use crate::error::{invalid, start};
-use crate::relations::join::{filtered, join, with_right_ttl};
-use crate::relations::{Column, Rel, column};
+use crate::relations::decorrelate::Correlated;
+use crate::relations::join::{filtered, join, with_ttls};
+use crate::relations::outer::OuterRow;
+use crate::relations::{Column, Rel, column, substitute};
 
 /// A condition that asks a subquery.
-struct Asks<'e> {
+pub(super) struct Asks<'e> {
     /// The value that must be among the subquery's; none: EXISTS.
-    value: Option<&'e ast::Expr>,
+    pub(super) value: Option<&'e ast::Expr>,
     /// How it compares with one that counts: equal in case of IN.
-    op: Operator,
-    subquery: &'e Query,
-    negated: bool,
+    pub(super) op: Operator,
+    pub(super) subquery: &'e Query,
+    pub(super) negated: bool,
+}
+
+impl Asks<'_> {
+    /// What is compared with the rows of the subquery, which have so many columns.
+    pub(super) fn wanted(&self, cx: Context<'_>, columns: usize) -> Result<Vec<Value>> {
+        let wanted = match self.value {
+            None => return Ok(Vec::new()),
+            Some(ast::Expr::Tuple(parts)) => parts.iter().map(|part| cx.bind(part)).collect::<Result<Vec<_>>>()?,
+            Some(value) => vec![cx.bind(value)?],
+        };
+        match wanted.len() {
+            wanted if wanted != columns => {
+                Err(invalid(cx.at, format!("IN compares {wanted} values with a subquery of {columns} columns")))
+            }
+            _ => Ok(wanted),
+        }
+    }
 }
 
 /// The rows of a subquery, and what ties them to the rows around it.
@@ -40,105 +60,99 @@ struct Asked {
 }
 
 impl Binder<'_> {
-    /// The rows of FROM that pass WHERE.
-    pub(crate) fn filter(&self, source: Source, condition: &ast::Expr, at: Location) -> Result<Source> {
+    /// The rows of FROM that pass WHERE, but for its conditions with subqueries, which are returned.
+    pub(super) fn filter<'e>(
+        &self,
+        source: Source,
+        condition: Option<&'e ast::Expr>,
+        at: Location,
+    ) -> Result<(Source, Vec<&'e ast::Expr>)> {
         let mut conditions = Vec::new();
-        split(condition, &mut conditions);
-        let (asking, plain): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| asks(condition).is_some());
-        let (valued, plain): (Vec<_>, Vec<_>) = plain.into_iter().partition(|condition| has_scalar(condition));
-        let cx = Context::new(source.scope(), at, self.time_zone);
-        let plain = match asking.is_empty() && valued.is_empty() {
-            // As a whole, so that its nesting is measured.
-            true => vec![cx.condition(condition)?.expr],
-            false => {
-                plain.into_iter().map(|condition| Ok(cx.condition(condition)?.expr)).collect::<Result<Vec<_>>>()?
-            }
-        };
-        let mut source = Source { rel: filtered(source.rel, plain)?, relations: source.relations };
-        for condition in valued {
+        condition.into_iter().for_each(|condition| split(condition, &mut conditions));
+        let (asking, plain): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| has_subquery(condition));
+        // As a whole, so that its nesting is measured.
+        let plain = if asking.is_empty() { Vec::from_iter(condition) } else { plain };
+        let cx = self.context(source.scope(), at);
+        let plain = plain.into_iter().map(|condition| Ok(cx.condition(condition)?.expr)).collect::<Result<_>>()?;
+        Ok((Source { rel: filtered(source.rel, plain)?, relations: source.relations }, asking))
+    }
+
+    /// The rows that pass conditions with subqueries; they may have further columns.
+    pub(super) fn filter_by_subqueries(
+        &self,
+        source: &Source,
+        conditions: &[&ast::Expr],
+        at: Location,
+    ) -> Result<Arc<Rel>> {
+        let mut source = Source { rel: Arc::clone(&source.rel), relations: source.relations.clone() };
+        let joins = |condition| asks(condition).filter(|asked| !asked.value.is_some_and(has_subquery));
+        for condition in conditions.iter().filter(|condition| joins(condition).is_none()) {
             source.rel = self.compare(&source, condition, at)?;
         }
-        for condition in asking {
-            if let Some(asked) = asks(condition) {
-                let place = start(condition.span(), at);
-                source.rel = self.ask(&source, &asked, place)?;
+        for condition in conditions {
+            if let Some(asked) = joins(condition) {
+                source.rel = self.ask(&source, &asked, start(condition.span(), at))?;
             }
         }
-        Ok(source)
+        Ok(source.rel)
     }
 
     fn ask(&self, source: &Source, asks: &Asks<'_>, at: Location) -> Result<Arc<Rel>> {
         let Asked { rel, mut on, values, hints: (name, ttl_ms) } = self.subquery(source, asks.subquery, at)?;
         let kind = if asks.negated { JoinKind::Anti } else { JoinKind::Semi };
-        if let Some(value) = asks.value {
-            let columns: Vec<Column> = source.rel.columns.iter().chain(&rel.columns).cloned().collect();
-            let cx = Context::new(Scope { columns: &columns, relations: &source.relations }, at, self.time_zone);
-            let wanted = match value {
-                ast::Expr::Tuple(parts) => parts.iter().map(|part| cx.bind(part)).collect::<Result<Vec<_>>>()?,
-                value => vec![cx.bind(value)?],
-            };
-            if wanted.len() != values.len() {
-                let (wanted, found) = (wanted.len(), values.len());
-                return Err(invalid(at, format!("IN compares {wanted} values with a subquery of {found} columns")));
-            }
-            for (wanted, found) in wanted.into_iter().zip(values) {
-                let equal = cx.compared(wanted, asks.op, found)?;
-                // Unknown is not among the rows that IN gives, nor among those of NOT IN.
-                on.push(if asks.negated && equal.nullable { equal.expr.is_not_false() } else { equal.expr });
-            }
+        let cx = self.context(source.scope(), at);
+        for (wanted, found) in asks.wanted(cx, values.len())?.into_iter().zip(values) {
+            let equal = cx.compared(wanted, asks.op, found)?;
+            // Unknown is not among the rows that IN gives, nor among those of NOT IN.
+            on.push(if asks.negated && equal.nullable { equal.expr.is_not_false() } else { equal.expr });
         }
-        let joined = join(kind, Arc::clone(&source.rel), rel, on, name)?;
-        Ok(match ttl_ms {
-            Some(ttl_ms) => with_right_ttl(joined, ttl_ms),
-            None => joined,
-        })
+        Ok(with_ttls(join(kind, Arc::clone(&source.rel), rel, on, name)?, [None, ttl_ms]))
     }
 
-    /// A subquery; its WHERE may name columns of the rows around it, if it only selects.
+    /// A subquery. If it only selects, its WHERE is the condition of the join.
     fn subquery(&self, outer: &Source, query: &Query, at: Location) -> Result<Asked> {
         let width = outer.rel.columns.len();
+        let (binder, row) = self.correlated(outer.scope());
+        let joinable = |rel| Correlated { rel, row, knows_nothing: false, at }.joinable(&outer.rel, &column);
         let Some(select) = plain_select(query) else {
-            let rel = self.alone(outer.scope(), query, at)?;
+            let rel = binder.query(query, at)?;
             let value = |(index, found): (usize, &Column)| {
                 Value::new(column(width + index), found.data_type.clone(), found.nullable)
             };
             let values = rel.columns.iter().enumerate().map(value).collect();
-            return Ok(Asked { values, rel, on: Vec::new(), hints: (None, None) });
+            let (rel, on) = joinable(rel)?;
+            return Ok(Asked { values, rel, on, hints: (None, None) });
         };
         let at = start(select.select_token.0.span, at);
         refuse_exotic(select, at)?;
-        let mut inner = self.from(&select.from, at)?;
+        let mut inner = binder.from(&select.from, at)?;
         let mut ttls = StateTtls::new(select, &self.catalog.remarks)?;
         ttls.give_joins(&mut inner);
         let hints = (uid_hint(&select.optimizer_hints, at)?, ttls.rest()?);
         let (columns, relations) = around(outer.scope(), &inner);
-        let cx = Context::new(Scope { columns: &columns, relations: &relations }, at, self.time_zone);
+        let cx = self.context(Scope { columns: &columns, relations: &relations }, at);
         let on =
             select.selection.iter().map(|condition| Ok(cx.condition(condition)?.expr)).collect::<Result<Vec<_>>>()?;
         let mut values = Vec::new();
         for item in self.expand(&select.projection, &inner, at)? {
             values.push(item.bind(cx, width)?);
         }
-        Ok(Asked { rel: inner.rel, on, values, hints })
+        if row.read_by(&inner.rel).is_empty() {
+            return Ok(Asked { rel: inner.rel, on, values, hints });
+        }
+        // What FROM names of the row around is asked for together with what WHERE names: apart, they would make pairs.
+        let within = on.iter().map(|condition| from_within(condition, row, &outer.rel.columns)).collect();
+        let (rel, on) = joinable(filtered(inner.rel, within)?)?;
+        Ok(Asked { rel, on, values, hints })
     }
+}
 
-    /// A subquery that is asked once, whatever the rows around it.
-    pub(super) fn alone(&self, outer: Scope<'_>, query: &Query, at: Location) -> Result<Arc<Rel>> {
-        self.within().query(query, at).map_err(|error| {
-            let unknown = |name: &String| error.message.ends_with(&unknown_relation(name));
-            let Some(name) =
-                outer.relations.iter().filter_map(|relation| relation.name.as_ref()).find(|name| unknown(name))
-            else {
-                return error;
-            };
-            let what =
-                format!("naming the rows of {name} around a subquery that groups, orders or limits is not supported");
-            let message = error.message.replace(&unknown_relation(name), &what);
-            Error { code: Code::Unsupported, message, ..error }.with_hint(
-                "Only one SELECT with FROM and WHERE may name them; otherwise join the tables, and aggregate by a key.",
-            )
-        })
-    }
+/// An expression over the columns around a subquery and then its own, as the subquery sees it.
+pub(super) fn from_within(expr: &Expr, row: OuterRow, around: &[Column]) -> Expr {
+    substitute(expr, &mut |index| match index.checked_sub(around.len()) {
+        None => row.value(index, &around[index]),
+        Some(own) => column(own),
+    })
 }
 
 /// The columns around a subquery and then its own, and the relations that name them: its own first.
@@ -164,7 +178,7 @@ fn split<'e>(condition: &'e ast::Expr, into: &mut Vec<&'e ast::Expr>) {
     }
 }
 
-fn asks(condition: &ast::Expr) -> Option<Asks<'_>> {
+pub(super) fn asks(condition: &ast::Expr) -> Option<Asks<'_>> {
     match condition {
         ast::Expr::Nested(inner) => asks(inner),
         ast::Expr::UnaryOp { op: UnaryOperator::Not, expr } => {
@@ -208,30 +222,28 @@ fn comparison(op: &BinaryOperator) -> Option<Operator> {
     })
 }
 
-/// Whether one of the conditions that AND joins asks a subquery.
-pub(super) fn asks_in(condition: &ast::Expr) -> bool {
-    let mut conditions = Vec::new();
-    split(condition, &mut conditions);
-    conditions.into_iter().any(|condition| asks(condition).is_some())
-}
-
 /// A SELECT of which each row stands for itself, so that conditions on its rows may as well be asked outside of it.
 fn plain_select(query: &Query) -> Option<&Select> {
     let Query { with: None, body, order_by: None, limit_clause: None, fetch: None, .. } = query else { return None };
     let SetExpr::Select(select) = body.as_ref() else { return None };
     let ungrouped = matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
     // A subquery of its own is asked where it stands.
-    let asking = select.selection.iter().any(|condition| asks_in(condition) || has_scalar(condition));
+    let asking = select.selection.iter().chain(selected(select)).any(has_subquery);
     let plain = ungrouped && select.qualify.is_none() && !asking && select.having.is_none() && !select.from.is_empty();
-    (plain && !select.projection.iter().any(|item| looks_around(item, true))).then_some(select)
+    (plain && !has_join_order(select) && !select.projection.iter().any(|item| looks_around(item, true)))
+        .then_some(select)
 }
 
-/// Whether a subquery stands for a value somewhere in an expression.
-pub(super) fn has_scalar(expr: &ast::Expr) -> bool {
-    let mut found = false;
-    let _ = ast::visit_expressions(expr, |expr| {
-        found |= matches!(expr, ast::Expr::Subquery(_));
-        std::ops::ControlFlow::<()>::Continue(())
-    });
-    found
+/// The expressions that a SELECT has written out.
+pub(super) fn selected(select: &Select) -> impl Iterator<Item = &ast::Expr> {
+    select.projection.iter().filter_map(|item| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    })
+}
+
+/// Whether there is a subquery somewhere in an expression.
+pub(super) fn has_subquery(expr: &ast::Expr) -> bool {
+    let found = |expr: &ast::Expr| if is_subquery(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+    ast::visit_expressions(expr, found).is_break()
 }

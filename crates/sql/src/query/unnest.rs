@@ -9,8 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
-use super::lookup::filtered;
-use crate::bind::{Context, Relation, Scope};
+use crate::bind::{Relation, Scope};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::each::passed_on;
 use crate::relations::{Column, Each, Kind, Rel, Role, column, column_index};
@@ -61,7 +60,7 @@ impl Binder<'_> {
         condition: Option<&ast::Expr>,
     ) -> Result<Source> {
         let Unnested { array, alias, ordinality, at } = unnested;
-        let cx = Context::new(left.scope(), *at, self.time_zone);
+        let cx = self.context(left.scope(), *at);
         let mut value = cx.bind(array)?;
         if is_multiset(&left.rel, &value.expr) {
             value = cx.call("$elements", vec![value])?;
@@ -83,19 +82,15 @@ impl Binder<'_> {
         let mut relations = left.relations;
         relations.push(Relation::new(alias.map(|alias| alias.name.value.clone()), first..first + visible));
         let condition = condition.map(|condition| {
-            let cx = Context::new(
-                Scope { columns: &columns, relations: &relations },
-                start(condition.span(), *at),
-                self.time_zone,
-            );
-            cx.condition(condition)
+            let scope = Scope { columns: &columns, relations: &relations };
+            self.context(scope, start(condition.span(), *at)).condition(condition)
         });
         let condition = condition.transpose()?.map(|condition| condition.expr);
         // Where no row stays without elements, the condition is a filter as any other.
         let (of_elements, filter) = if outer { (condition, None) } else { (None, condition) };
         let each = Each::Unnest { array: value.expr, outer, condition: of_elements };
         let rel = Arc::new(Rel { kind: Kind::Each { input: left.rel, each }, columns });
-        Ok(Source { rel: filtered(rel, filter), relations })
+        Ok(Source { rel: rel.filter(filter), relations })
     }
 }
 

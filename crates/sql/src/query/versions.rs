@@ -103,6 +103,7 @@ impl Binder<'_> {
             bounds,
             hint: None,
             ttls_ms: [None; 2],
+            placement: None,
         };
         let rel = Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns });
         Ok(Source { rel: if has_ends { without_last(rel) } else { rel }, relations })

@@ -1,11 +1,12 @@
 //! Joins of relations. Conditions go where they belong: those of one side into that side, equalities of both into the key by
-//! which rows meet, the rest to the pairs. Nothing is reordered.
+//! which rows meet, the rest to the pairs. Joins are in the order of the script here.
 //!
 //! What is built here does not depend on how it was written: `FROM a, b WHERE a.x = b.x` and `FROM a JOIN b ON a.x = b.x` are one
 //! relation, and so is their state.
 
 mod bounds;
-mod nulls;
+pub(crate) mod nulls;
+pub(crate) mod region;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -79,7 +80,8 @@ pub(crate) fn join(
     let (left, right) = (filtered(left, of_left)?, filtered(right, of_right_only)?);
     let bounds = bounds::find(&left.columns, &right.columns, &keys, &rest);
     let columns = columns(kind, &left, &right, bounds.as_ref());
-    let join = Join { kind, left, right, keys, condition: conjunction(rest), bounds, hint, ttls_ms: [None; 2] };
+    let condition = conjunction(rest);
+    let join = Join { kind, left, right, keys, condition, bounds, hint, ttls_ms: [None; 2], placement: None };
     Ok(Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns }))
 }
 
@@ -123,8 +125,7 @@ fn filtered_each(input: &Arc<Rel>, each: &Each, columns: &[Column], conditions: 
 }
 
 fn calc(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
-    let (columns, exprs) = (rel.columns.clone(), (0..rel.columns.len()).map(column).collect());
-    narrowed(Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: conjunction(conditions), exprs }, columns }))
+    narrowed(rel.filter(conditions))
 }
 
 /// The same rows, if a join gives them: its state is found again by this name.
@@ -167,11 +168,12 @@ pub(crate) fn with_ttl(rel: &Arc<Rel>, columns: Range<usize>, ttl_ms: u64) -> Op
     Some(Arc::new(Rel { kind, columns: rel.columns.clone() }))
 }
 
-/// The same join; the rows of its right input live so long.
-pub(crate) fn with_right_ttl(rel: Arc<Rel>, ttl_ms: u64) -> Arc<Rel> {
-    let Kind::Join(join) = &rel.kind else { return rel };
-    let join = Join { ttls_ms: [join.ttls_ms[0], Some(ttl_ms)], ..(**join).clone() };
-    Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns: rel.columns.clone() })
+/// The same join; the rows of its inputs live so long.
+pub(crate) fn with_ttls(mut rel: Arc<Rel>, ttls_ms: [Option<u64>; 2]) -> Arc<Rel> {
+    if let Kind::Join(join) = &mut Arc::make_mut(&mut rel).kind {
+        join.ttls_ms = ttls_ms;
+    }
+    rel
 }
 
 /// The columns of a join. Event time goes on where no row comes behind the watermark by it: both times that an interval
@@ -226,7 +228,7 @@ impl Key {
     }
 
     /// The condition that it stands for.
-    fn condition(&self, width: usize) -> Expr {
+    pub(crate) fn condition(&self, width: usize) -> Expr {
         let [left, right] = self.sides.clone();
         let right = substitute(&right, &mut |index| column(width + index));
         let op = if self.nulls_equal { Operator::IsNotDistinctFrom } else { Operator::Eq };
@@ -236,7 +238,7 @@ impl Key {
 
 impl Join {
     /// What rows must fulfil to match, filters of one side aside.
-    fn on(&self) -> Vec<Expr> {
+    pub(crate) fn on(&self) -> Vec<Expr> {
         let width = self.left.columns.len();
         self.keys.iter().map(|key| key.condition(width)).chain(self.condition.clone()).collect()
     }
@@ -261,31 +263,14 @@ impl Join {
         }
         let (left, right) =
             (filtered(Arc::clone(&self.left), of_left)?, filtered(Arc::clone(&self.right), of_right_only)?);
-        let joined = join(kind, left, right, on, self.hint.clone())?;
-        let joined = match &joined.kind {
-            Kind::Join(join) if self.ttls_ms != [None; 2] => {
-                let join = Join { ttls_ms: self.ttls_ms, ..(**join).clone() };
-                Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns: joined.columns.clone() })
-            }
-            _ => joined,
-        };
-        if above.is_empty() {
-            return Ok(joined);
-        }
-        let (columns, exprs) = (joined.columns.clone(), (0..joined.columns.len()).map(column).collect());
-        Ok(Arc::new(Rel { kind: Kind::Calc { input: joined, predicate: conjunction(above), exprs }, columns }))
+        Ok(with_ttls(join(kind, left, right, on, self.hint.clone())?, self.ttls_ms).filter(above))
     }
-}
 
-impl Join {
     /// Rows of a join with versions that fulfil further conditions. None of them may leave out a version.
     pub(super) fn filtered_versions(&self, kind: JoinKind, of_left: Vec<Expr>, above: Vec<Expr>) -> Result<Arc<Rel>> {
         let left = filtered(Arc::clone(&self.left), of_left)?;
         let columns = columns(kind, &left, &self.right, self.bounds.as_ref());
         let join = Join { kind, left, ..self.clone() };
-        let joined = Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns: columns.clone() });
-        let Some(predicate) = conjunction(above) else { return Ok(joined) };
-        let exprs = (0..columns.len()).map(column).collect();
-        Ok(Arc::new(Rel { kind: Kind::Calc { input: joined, predicate: Some(predicate), exprs }, columns }))
+        Ok(Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns }).filter(above))
     }
 }

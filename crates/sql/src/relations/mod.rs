@@ -1,16 +1,19 @@
 //! Relational algebra between binding and the job graph, and what holds for it however a script was written.
 
 pub(crate) mod column;
+pub(crate) mod decorrelate;
 pub(crate) mod deduplicated;
 pub(crate) mod each;
 pub(crate) mod join;
+pub(crate) mod outer;
 pub(crate) mod over;
 pub(crate) mod pattern;
 mod rel;
 pub(crate) mod simplify;
 mod table;
 pub(crate) mod text;
+mod walk;
 
 pub(crate) use column::{Column, Role, column, column_index, columns_of, internal, numbered_schema, substitute};
-pub(crate) use rel::{Call, Each, Join, Key, Kind, Lookup, OverWindow, Ranking, Rel, Sort, tables};
+pub(crate) use rel::{Call, Each, Join, Key, Kind, Lookup, OverWindow, Placement, Ranking, Rel, Sort, tables};
 pub(crate) use table::{Origin, Table, Watermark};

@@ -156,6 +156,17 @@ pub(crate) struct Join {
     pub(crate) hint: Option<String>,
     /// By input: how long its rows live, if a hint says so, in ms.
     pub(crate) ttls_ms: [Option<u64>; 2],
+    /// None: it is where the script has it, and no order has been chosen.
+    pub(crate) placement: Option<Placement>,
+}
+
+/// The place of a join among those of several relations.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Placement {
+    /// Which relations it joins, unless all are joined in the order of the script. Snapshots show it: see [`crate::lower`].
+    pub(crate) name: Option<String>,
+    /// For people.
+    pub(crate) why: String,
 }
 
 /// Expressions over the left relation and over the right one that must be equal.

@@ -56,6 +56,11 @@ impl Table {
         self.connector.kind
     }
 
+    /// Whether it is the one row that VALUES are made of. Other tables may have more when their job is restored.
+    pub(crate) fn is_single_row(&self) -> bool {
+        self.kind().descriptor().is_internal && self.kind().rows_max(&self.connector) == Some(1)
+    }
+
     /// Whether its changes must be read one split after the other: those of a row may be in several.
     pub(crate) fn is_read_in_order(&self) -> bool {
         self.kind().is_read_in_order(&self.connector)

@@ -1,6 +1,6 @@
 //! Tables and views that a script has declared so far.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -66,11 +66,24 @@ pub(crate) struct Catalog {
     pub(crate) remarks: RefCell<Vec<String>>,
     /// Tables with the options that hints give them.
     hinted: RefCell<Vec<Entry>>,
+    /// Queries keep the state that they kept before the planner chose: see [`crate::Joins::AsWritten`].
+    pub(crate) as_written: bool,
+    /// How many numbers have been given out.
+    numbers: Cell<usize>,
     /// See [`crate::query::values`].
     pub(crate) single_row: OnceLock<Arc<Table>>,
 }
 
 impl Catalog {
+    pub(crate) fn new(as_written: bool) -> Self {
+        Self { as_written, ..Self::default() }
+    }
+
+    /// A number that nothing else of the script has.
+    pub(crate) fn number(&self) -> usize {
+        self.numbers.replace(self.numbers.get() + 1)
+    }
+
     /// Tells the user something, once.
     pub(crate) fn remark(&self, text: String) {
         let mut remarks = self.remarks.borrow_mut();

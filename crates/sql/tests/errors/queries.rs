@@ -81,53 +81,41 @@ INSERT INTO files SELECT a FROM t EXCEPT SELECT a + 1 FROM t;
 fn subqueries() {
     insta::assert_snapshot!(refusals(&[
         r#"INSERT INTO out SELECT a, b FROM t WHERE a > (SELECT a, b FROM t);"#,
-        r#"INSERT INTO out SELECT a, b FROM t WHERE a > (SELECT MAX(u.a) FROM t AS u WHERE u.a < t.a);"#,
         r#"INSERT INTO out SELECT a, (SELECT r FROM t) FROM t;"#,
-        r#"INSERT INTO out SELECT SUM(a + (SELECT MAX(a) FROM t)), 'x' FROM t;"#,
-        r#"INSERT INTO out SELECT t.a, t.b FROM t JOIN t AS u ON t.a = (SELECT MAX(a) FROM t);"#,
         r#"INSERT INTO out VALUES ((SELECT MAX(a) FROM t), 'x');"#,
         r#"INSERT INTO out SELECT a, b FROM t GROUP BY a, (SELECT MAX(b) FROM t);"#,
-        r#"INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR a IN (SELECT a FROM t);"#,
-        r#"INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR EXISTS (SELECT a FROM t);"#,
         r#"INSERT INTO out SELECT a, b FROM t WHERE (a, b) IN (SELECT a FROM t);"#,
-        r#"INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR a > ALL (SELECT a FROM t);"#,
-        r#"INSERT INTO out SELECT a, b FROM t WHERE a = (SELECT MAX(u.a) FROM t AS u WHERE u.a = t.a GROUP BY u.b);"#,
+        r#"INSERT INTO out SELECT (SELECT SUM(t.a) FROM t AS u), b FROM t;"#,
+        r#"INSERT INTO out SELECT t.a, u.b FROM t FULL JOIN t AS u ON EXISTS (SELECT 1 FROM t AS v WHERE v.a = t.a AND v.b = u.b);"#,
+        r#"INSERT INTO out SELECT (SELECT MAX(a) FROM t WHERE a < s.x), 'x' FROM (SELECT RAND() AS x FROM t) AS s;"#,
+        r#"INSERT INTO out SELECT a, (SELECT MAX(u.b) FROM t AS u WHERE u.b < t.b) FROM t GROUP BY a;"#,
     ]), @r##"
 INSERT INTO out SELECT a, b FROM t WHERE a > (SELECT a, b FROM t);
     INVALID_SQL: line 3, column 47: a subquery that stands for a value selects 2 columns
     hint: Select one.
-INSERT INTO out SELECT a, b FROM t WHERE a > (SELECT MAX(u.a) FROM t AS u WHERE u.a < t.a);
-    UNSUPPORTED: line 3, column 81: comparing rows of this subquery with those around it by anything but = is not supported
-    hint: Join the tables, and aggregate by a key of the rows around.
 INSERT INTO out SELECT a, (SELECT r FROM t) FROM t;
     INVALID_SQL: line 3, column 28: column EXPR$1 of the query is ROW<x INT> but column b of the table is STRING
     hint: Write CAST(EXPR$1 AS STRING).
-INSERT INTO out SELECT SUM(a + (SELECT MAX(a) FROM t)), 'x' FROM t;
-    UNSUPPORTED: line 3, column 33: a subquery as a value here is not supported
-    hint: It stands in SELECT, WHERE and HAVING, outside of aggregates. Elsewhere join it: FROM t CROSS JOIN (SELECT …).
-INSERT INTO out SELECT t.a, t.b FROM t JOIN t AS u ON t.a = (SELECT MAX(a) FROM t);
-    UNSUPPORTED: line 3, column 62: a subquery as a value here is not supported
-    hint: It stands in SELECT, WHERE and HAVING, outside of aggregates. Elsewhere join it: FROM t CROSS JOIN (SELECT …).
 INSERT INTO out VALUES ((SELECT MAX(a) FROM t), 'x');
-    UNSUPPORTED: line 3, column 26: a subquery as a value here is not supported
-    hint: It stands in SELECT, WHERE and HAVING, outside of aggregates. Elsewhere join it: FROM t CROSS JOIN (SELECT …).
+    UNSUPPORTED: line 3, column 26: a subquery here is not supported
+    hint: It stands in SELECT, ON, WHERE and HAVING. Select it in a query within this one, and name that column.
 INSERT INTO out SELECT a, b FROM t GROUP BY a, (SELECT MAX(b) FROM t);
-    UNSUPPORTED: line 3, column 49: a subquery as a value here is not supported
-    hint: It stands in SELECT, WHERE and HAVING, outside of aggregates. Elsewhere join it: FROM t CROSS JOIN (SELECT …).
-INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR a IN (SELECT a FROM t);
-    UNSUPPORTED: line 3, column 51: IN (SELECT …) here is not supported
-    hint: Write it as a condition of WHERE, joined to others by AND.
-INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR EXISTS (SELECT a FROM t);
-    UNSUPPORTED: line 3, column 59: EXISTS here is not supported
-    hint: Write it as a condition of WHERE, joined to others by AND.
+    UNSUPPORTED: line 3, column 49: a subquery here is not supported
+    hint: It stands in SELECT, ON, WHERE and HAVING. Select it in a query within this one, and name that column.
 INSERT INTO out SELECT a, b FROM t WHERE (a, b) IN (SELECT a FROM t);
     INVALID_SQL: line 3, column 43: IN compares 2 values with a subquery of 1 columns
-INSERT INTO out SELECT a, b FROM t WHERE a = 1 OR a > ALL (SELECT a FROM t);
-    UNSUPPORTED: line 3, column 51: a comparison with ALL or ANY rows here is not supported
-    hint: Write it as a condition of WHERE, joined to others by AND.
-INSERT INTO out SELECT a, b FROM t WHERE a = (SELECT MAX(u.a) FROM t AS u WHERE u.a = t.a GROUP BY u.b);
-    UNSUPPORTED: line 3, column 87: naming the rows of t around a subquery that groups, orders or limits is not supported
-    hint: Only one SELECT with FROM and WHERE may name them; otherwise join the tables, and aggregate by a key.
+INSERT INTO out SELECT (SELECT SUM(t.a) FROM t AS u), b FROM t;
+    UNSUPPORTED: line 3, column 25: an aggregate of nothing but the row around a subquery is not supported
+    hint: Aggregate in a query within that one, and name its column.
+INSERT INTO out SELECT t.a, u.b FROM t FULL JOIN t AS u ON EXISTS (SELECT 1 FROM t AS v WHERE v.a = t.a AND v.b = u.b);
+    UNSUPPORTED: line 3, column 68: a subquery that names both sides of a RIGHT or FULL JOIN is not supported
+    hint: Write a LEFT JOIN.
+INSERT INTO out SELECT (SELECT MAX(a) FROM t WHERE a < s.x), 'x' FROM (SELECT RAND() AS x FROM t) AS s;
+    UNSUPPORTED: line 3, column 25: a subquery that names a random value or the clock of the row around it is not supported
+    hint: Write the rows to a table first, or join them.
+INSERT INTO out SELECT a, (SELECT MAX(u.b) FROM t AS u WHERE u.b < t.b) FROM t GROUP BY a;
+    INVALID_SQL: line 3, column 28: column b is not grouped by
+    hint: Add it to GROUP BY, or aggregate it: MAX(…).
 "##);
 }
 
@@ -140,8 +128,6 @@ fn joins() {
         r#"INSERT INTO out SELECT t.a, u.b FROM t JOIN t AS u USING (c);"#,
         r#"INSERT INTO out SELECT t.a, u.b FROM t LEFT SEMI JOIN t AS u ON t.a = u.a;"#,
         r#"INSERT INTO out SELECT t.a, u.b FROM t LEFT ANTI JOIN t AS u ON t.a = u.a;"#,
-        r#"INSERT INTO out SELECT t.a, u.b FROM t, LATERAL (SELECT b FROM t AS v WHERE v.a > t.a) AS u;"#,
-        r#"INSERT INTO out SELECT t.a, u.b FROM t, LATERAL (SELECT MAX(b) AS b FROM t AS v WHERE v.a = t.a) AS u;"#,
         r#"INSERT INTO out SELECT t.a, u.b FROM t RIGHT JOIN LATERAL (SELECT b FROM t AS v WHERE v.a = t.a) AS u ON TRUE;"#,
         r#"INSERT INTO out SELECT t.a, u.b FROM t ASOF JOIN t AS u MATCH_CONDITION (t.ts >= u.ts) ON t.a = u.a;"#,
         r#"CREATE TABLE files (a INT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
@@ -166,12 +152,6 @@ INSERT INTO out SELECT t.a, u.b FROM t LEFT SEMI JOIN t AS u ON t.a = u.a;
 INSERT INTO out SELECT t.a, u.b FROM t LEFT ANTI JOIN t AS u ON t.a = u.a;
     UNSUPPORTED: line 3, column 55: ANTI JOIN is not supported
     hint: Write WHERE NOT EXISTS (SELECT …).
-INSERT INTO out SELECT t.a, u.b FROM t, LATERAL (SELECT b FROM t AS v WHERE v.a > t.a) AS u;
-    UNSUPPORTED: line 3, column 77: comparing rows of this subquery with those around it by anything but = is not supported
-    hint: Join the tables, and aggregate by a key of the rows around.
-INSERT INTO out SELECT t.a, u.b FROM t, LATERAL (SELECT MAX(b) AS b FROM t AS v WHERE v.a = t.a) AS u;
-    UNSUPPORTED: line 3, column 50: an aggregate in LATERAL that names the rows around it is not supported
-    hint: Select the value: SELECT (SELECT MAX(x) FROM t WHERE …) ….
 INSERT INTO out SELECT t.a, u.b FROM t RIGHT JOIN LATERAL (SELECT b FROM t AS v WHERE v.a = t.a) AS u ON TRUE;
     UNSUPPORTED: line 3, column 60: this JOIN with LATERAL is not supported
     hint: INNER, CROSS and LEFT JOIN are supported.

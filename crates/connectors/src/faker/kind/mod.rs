@@ -42,6 +42,10 @@ impl Connector for Faker {
         &FAKER
     }
 
+    fn rows_max(&self, table: &ConnectorSpec) -> Option<u64> {
+        table.text("number-of-rows")?.trim().parse().ok()
+    }
+
     fn generator(&self) -> Option<&dyn Generator> {
         Some(self)
     }

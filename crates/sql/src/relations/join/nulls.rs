@@ -7,7 +7,7 @@ use weir_types::graph::JoinKind;
 use crate::relations::column_index;
 
 /// The kind of a join whose rows have to fulfil these conditions.
-pub(super) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize) -> JoinKind {
+pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize) -> JoinKind {
     let rejects = |of: &dyn Fn(usize) -> bool| conditions.iter().any(|condition| rejects_nulls(condition, of));
     // Where the left columns are nulls, a row of the right relation has no partner.
     let (needs_left, needs_right) = (rejects(&|column| column < width), rejects(&|column| column >= width));

@@ -1,0 +1,180 @@
+//! What is known of a relation's rows before there are any. Filters are relied on; keys and sizes decide about costs alone, as
+//! nobody enforces a PRIMARY KEY.
+
+use std::collections::{BTreeSet, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use datafusion::logical_expr::Operator;
+use datafusion::prelude::Expr;
+use weir_types::graph::{JoinKind, RankFunction};
+
+use super::conditions::{following, is_exact, is_movable, subject};
+use crate::relations::simplify::conjuncts;
+use crate::relations::{Join, Kind, Rel, column, column_index, columns_of, substitute};
+
+/// Most keys and filters that are remembered of one relation.
+const KEPT_MAX: usize = 16;
+
+/// Columns, by their numbers.
+pub(super) type Columns = BTreeSet<usize>;
+
+/// See the module's documentation.
+#[derive(Clone, Debug)]
+pub(super) struct Known {
+    /// For people.
+    pub(super) name: String,
+    /// No two rows are equal in all columns of one of these.
+    pub(super) keys: Vec<Columns>,
+    /// Comparisons with constants that all rows pass.
+    pub(super) filters: Vec<Expr>,
+    /// How many rows there are before any filter, if a source says so.
+    pub(super) rows: Option<f64>,
+    /// The share of them that filters are guessed to leave.
+    pub(super) share: f64,
+    /// Rows are taken back for sure.
+    pub(super) changes: bool,
+}
+
+impl Known {
+    pub(super) fn is_single(&self) -> bool {
+        self.keys.iter().any(BTreeSet::is_empty)
+    }
+
+    /// Of the rows that pass a further filter.
+    pub(super) fn filter(&mut self, condition: &Expr) {
+        let is_equality = matches!(condition, Expr::BinaryExpr(binary) if binary.op == Operator::Eq);
+        self.share *= if is_equality { 0.1 } else { 0.4 };
+        let Some(subject) = subject(condition).filter(|_| is_movable(condition)) else { return };
+        if let Some(constant) = uncast(subject).filter(|_| is_equality) {
+            self.keys.iter_mut().for_each(|key| key.retain(|column| *column != constant));
+        }
+        if self.filters.len() < KEPT_MAX && !self.filters.contains(condition) {
+            self.filters.push(condition.clone());
+        }
+    }
+
+    /// Of rows that have some of the columns, in other places.
+    fn moved(&self, place: impl Fn(usize) -> Option<usize>) -> Self {
+        let filter = |filter: &Expr| {
+            let mut is_there = true;
+            columns_of(filter, &mut |index| is_there &= place(index).is_some());
+            is_there.then(|| substitute(filter, &mut |index| column(place(index).unwrap_or(index))))
+        };
+        let keys = self.keys.iter().filter_map(|key| key.iter().map(|column| place(*column)).collect()).collect();
+        Self { keys, filters: self.filters.iter().filter_map(filter).collect(), ..self.clone() }
+    }
+}
+
+/// The column that an expression is, maybe in a wider type.
+pub(super) fn uncast(expr: &Expr) -> Option<usize> {
+    match expr {
+        Expr::Cast(cast) => uncast(&cast.expr),
+        expr => column_index(expr),
+    }
+}
+
+/// What has been found out, by relation; each is kept, as it is known by its address.
+#[derive(Default)]
+pub(super) struct Facts(HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>);
+
+impl Facts {
+    pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<Known> {
+        if let Some((_, known)) = self.0.get(&Arc::as_ptr(rel)) {
+            return Rc::clone(known);
+        }
+        let known = Rc::new(self.found_out(rel));
+        self.0.insert(Arc::as_ptr(rel), (Arc::clone(rel), Rc::clone(&known)));
+        known
+    }
+
+    fn found_out(&mut self, rel: &Rel) -> Known {
+        let place = |exprs: &[Expr], index: usize| exprs.iter().position(|expr| column_index(expr) == Some(index));
+        match &rel.kind {
+            Kind::Scan(table) => {
+                let rows = table.kind().rows_max(&table.connector);
+                let key = table.primary_key.iter().copied().filter(|_| rows != Some(1)).collect();
+                let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
+                let (rows, changes) = (rows.map(|rows| rows as f64), !table.connector.brings().is_inserts());
+                Known { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
+            }
+            Kind::Calc { input, predicate, exprs } => {
+                let mut known = Known::clone(&self.of(input));
+                predicate.iter().flat_map(conjuncts).for_each(|condition| known.filter(&condition));
+                known.moved(|index| place(exprs, index))
+            }
+            Kind::Group { input, keys, sets, calls, .. } | Kind::Aggregate { input, keys, sets, calls, .. } => {
+                let known = self.of(input).moved(|index| place(keys, index).filter(|_| sets.is_empty()));
+                let is_windowed = matches!(rel.kind, Kind::Aggregate { .. } | Kind::Group { window_end: Some(_), .. });
+                let borders = keys.len() + calls.len()..rel.columns.len().saturating_sub(1);
+                let (keys, changes) =
+                    (vec![(0..keys.len()).chain(borders).collect()], known.changes || !calls.is_empty());
+                let name = format!("an aggregate of {}", known.name);
+                Known { name: shortened(name), keys, rows: None, share: 1.0, changes: changes && !is_windowed, ..known }
+            }
+            Kind::Rank { input, ranking } => {
+                let mut known = Known { changes: false, ..Known::clone(&self.of(input)) };
+                if ranking.function == RankFunction::RowNumber && ranking.to == Some(ranking.from) {
+                    known.keys.extend(ranking.keys.iter().map(column_index).collect::<Option<Columns>>());
+                }
+                known
+            }
+            Kind::Living { input, .. } | Kind::Over { input, .. } => Known::clone(&self.of(input)),
+            Kind::Window { input, .. } | Kind::Each { input, .. } => {
+                Known { keys: Vec::new(), rows: None, ..Known::clone(&self.of(input)) }
+            }
+            Kind::Pattern { input, .. } => Known { keys: Vec::new(), rows: None, ..self.of(input).moved(|_| None) },
+            Kind::Union(inputs) => {
+                let inputs: Vec<Rc<Known>> = inputs.iter().map(|input| self.of(input)).collect();
+                let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
+                let (name, rows) = (shortened(names.join(" and ")), inputs.iter().map(|input| input.rows).sum());
+                let changes = inputs.iter().any(|input| input.changes);
+                Known { name, keys: Vec::new(), filters: Vec::new(), rows, share: 1.0, changes }
+            }
+            Kind::Join(join) => self.joined(join),
+        }
+    }
+
+    fn joined(&mut self, join: &Join) -> Known {
+        let (left, right, width) = (self.of(&join.left), self.of(&join.right), join.left.columns.len());
+        let takes_back = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi) || left.changes || right.changes;
+        let changes = takes_back && join.bounds.is_none();
+        if join.kind.is_filter() {
+            return Known { changes, share: left.share * 0.4, ..Known::clone(&left) };
+        }
+        let is_by_key = |side: usize, known: &Known| {
+            let compared: Columns = join.keys.iter().filter_map(|key| uncast(&key.sides[side])).collect();
+            known.keys.iter().any(|key| key.is_subset(&compared))
+        };
+        let (left_once, right_once) = (is_by_key(1, &right), is_by_key(0, &left));
+        let right = right.moved(|index| Some(width + index));
+        let (mut keys, mut filters) = (Vec::new(), Vec::new());
+        for (known, comes_once, is_padded) in
+            [(&*left, left_once, join.kind.pads(1)), (&right, right_once, join.kind.pads(0))]
+        {
+            keys.extend(known.keys.iter().filter(|_| comes_once && !is_padded).cloned());
+            filters.extend(known.filters.iter().filter(|_| !is_padded).cloned());
+        }
+        for key in join.keys.iter().filter(|_| join.kind == JoinKind::Inner) {
+            let sides = [key.sides[0].clone(), substitute(&key.sides[1], &mut |index| column(width + index))];
+            for [one, other] in [[0, 1], [1, 0]].into_iter().filter(|_| is_exact(&key.sides[0], &join.left)) {
+                let mut follow = following(&filters, &sides[one], &sides[other]);
+                follow.retain(|filter| !filters.contains(filter));
+                filters.extend(follow);
+            }
+        }
+        keys.truncate(KEPT_MAX);
+        filters.truncate(KEPT_MAX);
+        let name = shortened(format!("{}, {}", left.name, right.name));
+        Known { name, keys, filters, rows: None, share: left.share * right.share, changes }
+    }
+}
+
+/// Views that are joined with themselves double their names.
+fn shortened(name: String) -> String {
+    const CHARACTERS_MAX: usize = 120;
+    match name.char_indices().nth(CHARACTERS_MAX) {
+        Some((end, _)) => format!("{}…", &name[..end]),
+        None => name,
+    }
+}

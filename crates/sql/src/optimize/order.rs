@@ -1,0 +1,273 @@
+//! The order of inner joins: of all that could be joined next, always what is least likely to make many rows.
+//!
+//! Little is known before a job runs, and whoever wrote the script knows the data. So the order of the script is left for a reason
+//! only: a join by a unique key, which cannot multiply rows, or a condition that spares all pairs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::prelude::Expr;
+
+use super::conditions::factored;
+use super::facts::{Columns, Known, uncast};
+use super::{Joins, Optimizer};
+use crate::lower::uid_prefix;
+use crate::relations::join::region::{Equalities, Region, Set, Step, Tie, members};
+use crate::relations::simplify::can_fail;
+use crate::relations::{Join, Kind, Rel, column, substitute};
+
+/// Rows of a table of which nothing is known, and that refers to no other.
+const ROWS_UNKNOWN: f64 = 1_000.0;
+/// How many rows are guessed to refer to each row of another table.
+const FAN_OUT: f64 = 10.0;
+/// Most unique keys that are remembered of joined rows.
+const KEYS_MAX: usize = 16;
+
+/// What ties two sides together, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Bond {
+    /// The job that is restored has joined them.
+    Restored,
+    /// Rows of one side find one row at most.
+    Key,
+    /// Equalities that the script has.
+    Equality,
+    /// Equalities that follow from others, or by which both refer to a third table: many rows may share their values.
+    Common,
+    Condition,
+    /// One side has one row.
+    Single,
+    Nothing,
+}
+
+/// Relations that have been joined, with guesses about their rows.
+#[derive(Clone)]
+struct Side {
+    set: Set,
+    /// Over the columns of the region.
+    keys: Vec<Columns>,
+    rows: f64,
+    /// Of the rows that it would have without filters.
+    share: f64,
+}
+
+struct Candidate {
+    sides: [usize; 2],
+    bond: Bond,
+    /// By side: whether it is asked by a unique key.
+    is_by_key: [bool; 2],
+    joined: Side,
+    cost: f64,
+}
+
+impl Optimizer<'_> {
+    /// The rows of the joins that end with this one, of those that pass the filters, if another order is to be taken.
+    pub(super) fn in_order(&mut self, rel: &Arc<Rel>, join: &Join, filters: &[Expr]) -> Option<Arc<Rel>> {
+        if !self.reorders || !join.is_movable() || self.staying.contains_key(&Arc::as_ptr(rel)) {
+            return None;
+        }
+        let mut region = self.region(rel);
+        if region.relations.len() < 3 {
+            return None;
+        }
+        let filters: Vec<Expr> =
+            filters.iter().map(|said| substitute(said, &mut |at| region.exprs[at].clone())).collect();
+        region.conditions = region.conditions.iter().chain(&filters).flat_map(factored).collect();
+        let known: Vec<Known> = region.relations.iter().map(|rel| Known::clone(&self.facts.of(rel))).collect();
+        let order = Order::new(&region, known, self.joins);
+        let steps = order.steps();
+        if !region.is_as_written(&steps) {
+            return Some(region.joined(steps));
+        }
+        for (sides, join) in &region.written {
+            let why = steps.iter().find(|step| step.sides == *sides).map(|step| step.why.clone());
+            self.staying.insert(Arc::as_ptr(join), why);
+        }
+        None
+    }
+
+    /// Lets the joins that a relation ends with stay as they are.
+    pub(super) fn keep_order(&mut self, rel: &Arc<Rel>) {
+        match &rel.kind {
+            Kind::Calc { input, .. } => self.keep_order(input),
+            _ => self.staying.extend(self.region(rel).written.iter().map(|(_, join)| (Arc::as_ptr(join), None))),
+        }
+    }
+
+    fn region(&self, rel: &Arc<Rel>) -> Region {
+        Region::of(rel, &|below| !self.shared.contains(&Arc::as_ptr(below)))
+    }
+}
+
+struct Order<'r> {
+    region: &'r Region,
+    equal: Equalities,
+    /// Which relations each condition reads.
+    reads: Vec<Set>,
+    /// By relation.
+    names: Vec<String>,
+    sides: Vec<Side>,
+    /// How the uids of a snapshot begin, if joins are to be as they were there.
+    restored: Option<BTreeSet<&'r str>>,
+}
+
+impl<'r> Order<'r> {
+    fn new(region: &'r Region, mut known: Vec<Known>, joins: &'r Joins) -> Self {
+        let reads: Vec<Set> = region.conditions.iter().map(|condition| region.reads(condition)).collect();
+        for (condition, reads) in region.conditions.iter().zip(&reads).filter(|(_, reads)| reads.is_power_of_two()) {
+            let at = reads.trailing_zeros() as usize;
+            let first = region.firsts[at];
+            known[at].filter(&substitute(condition, &mut |index| column(index - first)));
+        }
+        let side = |(at, known): (usize, &Known)| {
+            let keys = known.keys.iter().map(|key| key.iter().map(|own| region.firsts[at] + own).collect()).collect();
+            Side { set: 1 << at, keys, rows: known.rows.unwrap_or(ROWS_UNKNOWN), share: known.share }
+        };
+        let restored = match joins {
+            Joins::Like(uids) => Some(uids.iter().filter_map(|uid| uid.get(..uid_prefix("").len())).collect()),
+            Joins::Anew | Joins::AsWritten => None,
+        };
+        let (sides, names) =
+            (known.iter().enumerate().map(side).collect(), known.iter().map(|known| known.name.clone()).collect());
+        let mut order = Self { region, equal: Equalities::of(region), reads, names, sides, restored };
+        order.guess_rows(&known);
+        order
+    }
+
+    /// A table that refers to another by its key is taken to be the larger one, unless its source knows better.
+    fn guess_rows(&mut self, known: &[Known]) {
+        let all = 0..self.sides.len();
+        let pairs = all.clone().flat_map(|one| all.clone().map(move |other| [one, other]));
+        let refers = |&[one, other]: &[usize; 2]| {
+            let ties: Vec<Tie<'_>> = self.equal.between([1 << one, 1 << other]).filter(|tie| tie.is_written).collect();
+            one != other
+                && known[one].rows.is_none()
+                && self.is_by_key([&self.sides[one], &self.sides[other]], &ties) == [false, true]
+        };
+        let refers: Vec<[usize; 2]> = pairs.filter(refers).collect();
+        for _ in all {
+            for &[one, other] in &refers {
+                self.sides[one].rows = self.sides[one].rows.max(self.sides[other].rows * FAN_OUT);
+            }
+        }
+        for (side, known) in self.sides.iter_mut().zip(known) {
+            side.rows = if known.is_single() { 1.0 } else { side.rows * side.share };
+        }
+    }
+
+    /// All joins, each behind those that it reads.
+    fn steps(&self) -> Vec<Step> {
+        let best = self.chosen(|_| true);
+        let is_restored = best.iter().any(|(bond, _)| *bond == Bond::Restored);
+        // What is computed for rows that an earlier join has left may fail for others.
+        let may_fail = self
+            .region
+            .conditions
+            .iter()
+            .zip(&self.reads)
+            .any(|(said, reads)| reads.count_ones() > 1 && can_fail(said));
+        if is_restored || (self.restored.is_none() && !may_fail) {
+            return best.into_iter().map(|(_, step)| step).collect();
+        }
+        let written = self.chosen(|sides| self.region.written.iter().any(|(written, _)| *written == sides));
+        let pairs = |steps: &[(Bond, Step)]| steps.iter().filter(|(bond, _)| *bond == Bond::Nothing).count();
+        let steps = if self.restored.is_none() && pairs(&best) < pairs(&written) { best } else { written };
+        steps.into_iter().map(|(_, step)| step).collect()
+    }
+
+    /// The best of the joins that `may` be, one after the other.
+    fn chosen(&self, may: impl Fn([Set; 2]) -> bool) -> Vec<(Bond, Step)> {
+        let (mut sides, mut steps) = (self.sides.clone(), Vec::new());
+        loop {
+            let pairs = (0..sides.len()).flat_map(|left| (left + 1..sides.len()).map(move |right| [left, right]));
+            let pairs = pairs.filter(|pair| may(pair.map(|side| sides[side].set)));
+            let is_written =
+                |of: &Candidate| self.region.written.iter().any(|(sets, _)| *sets == of.sides.map(|at| sides[at].set));
+            let better = |one: &Candidate, other: &Candidate| {
+                one.bond
+                    .cmp(&other.bond)
+                    .then(one.cost.total_cmp(&other.cost))
+                    .then(is_written(other).cmp(&is_written(one)))
+            };
+            // The first of equal ones: sides stay in the order of the script.
+            let Some(best) = pairs.map(|pair| self.candidate(&sides, pair)).min_by(better) else { return steps };
+            let [left, right] = best.sides;
+            let why = self.why(&best, [&sides[left], &sides[right]]);
+            steps.push((best.bond, Step { sides: [sides[left].set, sides[right].set], why }));
+            sides.remove(right);
+            sides[left] = best.joined;
+        }
+    }
+
+    fn is_by_key(&self, sides: [&Side; 2], ties: &[Tie<'_>]) -> [bool; 2] {
+        [0, 1].map(|side| {
+            let equal = ties.iter().flat_map(|tie| self.equal.class(tie.class).chain([tie.sides[side]]));
+            let compared: Columns = equal.filter_map(uncast).collect();
+            !ties.is_empty() && sides[side].keys.iter().any(|key| key.is_subset(&compared))
+        })
+    }
+
+    fn candidate(&self, all: &[Side], sides: [usize; 2]) -> Candidate {
+        let [left, right] = sides.map(|side| &all[side]);
+        let (sets, set) = ([left.set, right.set], left.set | right.set);
+        let ties: Vec<Tie<'_>> = self.equal.between(sets).collect();
+        let is_by_key = self.is_by_key([left, right], &ties);
+        let is_single = [left, right].iter().any(|side| side.keys.iter().any(BTreeSet::is_empty));
+        let is_about_both = |reads: &Set| reads & !set == 0 && sets.iter().all(|side| reads & side != 0);
+        let bond = match &self.restored {
+            Some(uids) if uids.contains(uid_prefix(&self.region.name(sets)).as_str()) => Bond::Restored,
+            _ if is_by_key != [false; 2] => Bond::Key,
+            _ if ties.iter().any(|tie| tie.is_written) && !self.refer_to_third(&ties) => Bond::Equality,
+            _ if !ties.is_empty() => Bond::Common,
+            _ if self.reads.iter().any(is_about_both) => Bond::Condition,
+            _ if is_single => Bond::Single,
+            _ => Bond::Nothing,
+        };
+        let (rows, mut keys) = match is_by_key {
+            [true, true] => (
+                (left.rows * right.share).min(right.rows * left.share),
+                [left.keys.clone(), right.keys.clone()].concat(),
+            ),
+            [false, true] => (left.rows * right.share, left.keys.clone()),
+            [true, false] => (right.rows * left.share, right.keys.clone()),
+            [false, false] => {
+                let both = left.keys.first().zip(right.keys.first()).map(|(left, right)| left | right);
+                (left.rows.max(right.rows) * if is_single { 1.0 } else { FAN_OUT }, Vec::from_iter(both))
+            }
+        };
+        keys.truncate(KEYS_MAX);
+        // Elsewhere guesses are worth less than the order of the script.
+        let cost = if bond <= Bond::Key { left.rows + right.rows + rows } else { 0.0 };
+        Candidate { sides, bond, is_by_key, joined: Side { set, keys, rows, share: left.share * right.share }, cost }
+    }
+
+    /// Whether equalities are those of a table's key and no more, as when customers and suppliers are of one nation.
+    fn refer_to_third(&self, ties: &[Tie<'_>]) -> bool {
+        let classes: Vec<Columns> =
+            ties.iter().map(|tie| self.equal.class(tie.class).filter_map(uncast).collect()).collect();
+        let is_it = |key: &Columns| {
+            let is_compared = |column: &usize| classes.iter().any(|class| class.contains(column));
+            key.iter().all(is_compared) && classes.iter().all(|class| !class.is_disjoint(key))
+        };
+        self.sides.iter().flat_map(|side| &side.keys).any(is_it)
+    }
+
+    fn why(&self, join: &Candidate, sides: [&Side; 2]) -> String {
+        let [left, right] =
+            sides.map(|side| members(side.set).map(|at| self.names[at].as_str()).collect::<Vec<_>>().join(", "));
+        let why = match join.bond {
+            Bond::Restored => "so the snapshot has it".to_owned(),
+            Bond::Key => {
+                let side = usize::from(join.is_by_key[1]);
+                let filtered = if sides[side].share < 1.0 { ", which are filtered" } else { "" };
+                format!("by a unique key of the {} rows{filtered}", ["left", "right"][side])
+            }
+            Bond::Equality => "the first in the script that equalities tie together".to_owned(),
+            Bond::Common => "by values that many rows may share, as nothing better is left".to_owned(),
+            Bond::Condition => "no equality is left".to_owned(),
+            Bond::Single => "one side has one row".to_owned(),
+            Bond::Nothing => "no condition is left".to_owned(),
+        };
+        format!("({left}) with ({right}): {why}")
+    }
+}

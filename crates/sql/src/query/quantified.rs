@@ -1,0 +1,139 @@
+//! `EXISTS`, `IN`, `ANY` and `ALL` as values, which are TRUE, FALSE or NULL.
+//!
+//! No row is compared with all rows of the subquery. Whether one is equal, its distinct values say; whether one is less or greater,
+//! its least and its greatest; whether the answer is unknown, that it has rows, and a NULL among them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{Case, ExprSchemable, Operator, binary_expr, lit};
+use datafusion::prelude::Expr;
+use weir_types::graph::AggregateFunction;
+use weir_types::{Error, Result};
+
+use super::keyed::Rows;
+use super::scalar::Scalars;
+use super::subquery::Asks;
+use crate::bind::aggregates::result_type;
+use crate::bind::{Context, Value};
+use crate::relations::decorrelate::Correlated;
+use crate::relations::join::filtered;
+use crate::relations::outer::OuterRow;
+use crate::relations::simplify::conjunction;
+use crate::relations::{Call, Column, Rel, column, internal, numbered_schema};
+
+/// A subquery that is asked in several ways.
+struct Question<'q> {
+    scalars: &'q Scalars<'q>,
+    cx: Context<'q>,
+    rel: Arc<Rel>,
+    row: OuterRow,
+}
+
+/// A value of the row around, and one of the subquery's rows, in the type in which they are compared.
+struct Pair {
+    wanted: Value,
+    found: Value,
+}
+
+impl Scalars<'_> {
+    pub(super) fn quantified(&self, cx: Context<'_>, asks: &Asks<'_>) -> Result<Value> {
+        let Rows { rel, row, .. } = self.binder.rows(cx.scope, asks.subquery, cx.at)?;
+        let wanted = asks.wanted(Context { overs: None, ..cx }, rel.columns.len())?;
+        let schema = numbered_schema(&rel.columns)?;
+        let pair = |(index, (wanted, found)): (usize, (Value, &Column))| {
+            let (nullable, found) =
+                (wanted.nullable, Value::new(column(index), found.data_type.clone(), found.nullable));
+            let Expr::BinaryExpr(compared) = cx.compared(wanted, asks.op, found.clone())?.expr else {
+                return Err(Error::internal("a comparison that is none"));
+            };
+            let data_type = compared.right.get_type(&schema).map_err(internal)?;
+            let wanted = Value::new(*compared.left, data_type.clone(), nullable);
+            Ok(Pair { wanted, found: Value::new(*compared.right, data_type, found.nullable) })
+        };
+        let pairs = wanted.into_iter().zip(&rel.columns).enumerate().map(pair).collect::<Result<Vec<_>>>()?;
+        let question = Question { scalars: self, cx, rel, row };
+        let nullable = pairs.iter().any(|pair| pair.wanted.nullable || pair.found.nullable);
+        let mut any = question.is_true(&pairs, asks.op)?;
+        if nullable {
+            let cases = [(any, lit(true)), (question.is_unknown(&pairs)?, lit(ScalarValue::Boolean(None)))];
+            let when_then_expr = cases.map(|(when, then)| (Box::new(when), Box::new(then))).into();
+            any = Expr::Case(Case { expr: None, when_then_expr, else_expr: Some(Box::new(lit(false))) });
+        }
+        Ok(Value::new(if asks.negated { Expr::Not(Box::new(any)) } else { any }, DataType::Boolean, nullable))
+    }
+}
+
+impl Question<'_> {
+    /// Whether the comparison is true with some row; never NULL.
+    fn is_true(&self, pairs: &[Pair], op: Operator) -> Result<Expr> {
+        let [Pair { wanted, found }] = pairs else { return Ok(self.has_equal(pairs)) };
+        if op == Operator::Eq {
+            return Ok(self.has_equal(pairs));
+        }
+        if result_type(AggregateFunction::Max, &found.data_type).is_none() {
+            return self.has_row(pairs, |compared| binary_expr(compared.0, op, compared.1));
+        }
+        let extremes: &[AggregateFunction] = match op {
+            Operator::Lt | Operator::LtEq => &[AggregateFunction::Max],
+            Operator::Gt | Operator::GtEq => &[AggregateFunction::Min],
+            _ => &[AggregateFunction::Min, AggregateFunction::Max],
+        };
+        let call = |function: &AggregateFunction| Call::of(*function, found.expr.clone(), found.data_type.clone());
+        let rel = Arc::clone(&self.rel).group(Vec::new(), extremes.iter().map(call).collect());
+        let (named, further) = self.named(pairs);
+        let compared = (0..extremes.len()).map(|index| binary_expr(named[0].clone(), op, column(index)));
+        let value = compared.reduce(Expr::or).unwrap_or_else(|| wanted.expr.clone()).is_true();
+        Ok(self.scalars.add((self.rows(rel), Vec::new()), value, &further))
+    }
+
+    /// Whether there is a row with these values; without any, whether there is a row.
+    fn has_equal(&self, pairs: &[Pair]) -> Expr {
+        let keys = pairs.iter().enumerate().map(|(index, Pair { found, .. })| {
+            (found.expr.clone(), Column::plain(format!("$key{index}"), found.data_type.clone(), found.nullable))
+        });
+        let rel = Arc::clone(&self.rel).group(keys.chain([there()]).collect(), Vec::new());
+        let keys = pairs.iter().map(|pair| (pair.wanted.expr.clone(), Operator::Eq)).collect();
+        self.scalars.add((self.rows(rel), keys), column(pairs.len()).is_not_null(), &BTreeMap::new())
+    }
+
+    /// Whether the comparison is NULL with some row, given that it is true with none.
+    fn is_unknown(&self, pairs: &[Pair]) -> Result<Expr> {
+        let [Pair { wanted, found }] = pairs else {
+            return self.has_row(pairs, |(wanted, found)| wanted.eq(found).is_not_false());
+        };
+        let has_null = Call::of(AggregateFunction::Max, found.expr.clone().is_null(), DataType::Boolean);
+        let rel = Arc::clone(&self.rel).group(Vec::new(), vec![has_null]);
+        let has_null = self.scalars.add((self.rows(rel), Vec::new()), column(0), &BTreeMap::new());
+        Ok(has_null.clone().or(has_null.is_not_null().and(wanted.expr.clone().is_null())))
+    }
+
+    /// Whether a row fulfils a condition with each of its values. This does look at all rows, for each distinct question.
+    fn has_row(&self, pairs: &[Pair], condition: impl Fn((Expr, Expr)) -> Expr) -> Result<Expr> {
+        let (named, further) = self.named(pairs);
+        let conditions = named.into_iter().zip(pairs.iter().map(|pair| pair.found.expr.clone())).map(condition);
+        let rel = filtered(Arc::clone(&self.rel), Vec::from_iter(conjunction(conditions)))?;
+        let rel = rel.group(vec![there()], Vec::new());
+        Ok(self.scalars.add((self.rows(rel), Vec::new()), column(0).is_not_null(), &further))
+    }
+
+    /// The wanted values as further ones of the row around, and what they stand for.
+    fn named(&self, pairs: &[Pair]) -> (Vec<Expr>, BTreeMap<usize, Expr>) {
+        let named = |(index, Pair { wanted, .. }): (usize, &Pair)| {
+            let like = Column::plain(format!("$wanted{index}"), wanted.data_type.clone(), wanted.nullable);
+            (self.row.value(index, &like), (index, wanted.expr.clone()))
+        };
+        (self.cx.scope.columns.len()..).zip(pairs).map(named).unzip()
+    }
+
+    fn rows(&self, rel: Arc<Rel>) -> Correlated {
+        Correlated { rel, row: self.row, knows_nothing: true, at: self.cx.at }
+    }
+}
+
+/// A key that is NULL only where a join finds no row.
+fn there() -> (Expr, Column) {
+    (lit(true), Column::plain("$there", DataType::Boolean, false))
+}

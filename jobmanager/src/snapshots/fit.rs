@@ -1,0 +1,102 @@
+//! The plan of a script that a snapshot fits best. What the planner makes of the script today need not be what it made when the job
+//! of the snapshot began: the script may have other filters, and the planner other rules.
+//!
+//! State cannot be rewritten for another plan. Joins keep rows of other relations in another order; types are in uids, in the hashes of
+//! keys and in what is summed. So the script is planned as it was.
+
+use std::collections::BTreeMap;
+
+use weir_functions::types;
+use weir_proto::pb::client::v1 as pb;
+use weir_sql::{Joins, LEGACY_TYPES, Planned};
+use weir_state::schema::kept_tables;
+use weir_types::graph::JobGraph;
+use weir_types::ids::OperatorUid;
+use weir_types::restore::{StateColumn, StateTable};
+
+use super::restore::Held;
+use crate::planning::Planner;
+
+const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new job would not have; with SET \
+    'execution.state-recovery.joins' = 'PLAN_ANEW' it gets those, without the state of the old ones";
+
+type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
+
+/// The first that fits best of the plan of a new job and of those that earlier jobs had, as far as the user leaves that open.
+pub(crate) async fn fitted(
+    held: &Held,
+    planner: &Planner,
+    request: &pb::SubmitRequest,
+    anew: (Planned, JobGraph),
+) -> (Planned, JobGraph) {
+    let uids = held.uids();
+    // None: it takes all state, and all of its own is there.
+    let misfit = |graph: &JobGraph| {
+        let kept = kept_tables(graph, &types::name);
+        Some(lost(&held.tables, &kept)).filter(|lost| *lost > 0 || !kept.keys().all(|uid| uids.contains(uid)))
+    };
+    let has_chosen_types = request.options.contains_key(LEGACY_TYPES) || request.sql.contains(LEGACY_TYPES);
+    let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
+    let joins = &joins[..if anew.0.keeps_joins { joins.len() } else { 1 }];
+    let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
+    let (mut least, mut best) = (misfit(&anew.1), anew);
+    for (joins, has_legacy_types) in types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(1)
+    {
+        if least.is_none() {
+            break;
+        }
+        let mut request = request.clone();
+        request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
+        // What only today's planner takes has no snapshots of an earlier one.
+        let Ok(mut planned) = planner.plan_with(&request, joins.clone()).await else { continue };
+        let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
+        if misfit < least {
+            let kept_types = format!(
+                "the job keeps the narrower decimals that its snapshot has, as with SET '{LEGACY_TYPES}' = 'true'"
+            );
+            planned.warnings.extend((*joins != Joins::Anew).then(|| KEPT_JOINS.to_owned()));
+            planned.warnings.extend(has_legacy_types.then_some(kept_types));
+            (least, best) = (misfit, (planned, graph));
+        }
+    }
+    best
+}
+
+/// How many columns of a snapshot's state a job would not take, or would miss in a table that it takes.
+fn lost(held: &Tables, kept: &Tables) -> usize {
+    let lost_of = |uid: &OperatorUid, table: &StateTable| {
+        let own = kept.get(uid).into_iter().flatten().find(|own| own.table == table.table);
+        let own = own.map_or(&[][..], |own| own.columns.as_slice());
+        let is_taken = |held: &StateColumn| own.iter().any(|own| own.id == held.id && own.data_type == held.data_type);
+        table.columns.iter().filter(|column| !is_taken(column)).count() + own.len().saturating_sub(table.columns.len())
+    };
+    held.iter().flat_map(|(uid, tables)| tables.iter().map(move |table| lost_of(uid, table))).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_sql::{PlanContext, plan};
+
+    use super::*;
+
+    fn state(query: &str, legacy: bool) -> Tables {
+        let script = format!(
+            "SET '{LEGACY_TYPES}' = '{legacy}';
+            CREATE TABLE t (k INT, price DECIMAL(10, 2)) WITH ('connector' = 'datagen');
+            {query}"
+        );
+        kept_tables(&plan(&script, &PlanContext::default()).unwrap().graph.unwrap(), &types::name)
+    }
+
+    #[test]
+    fn state_is_lost_where_a_type_or_a_uid_is_another_one() {
+        for (query, columns) in [
+            ("SELECT k, SUM(price * 0.5) FROM t GROUP BY k", 0),
+            ("SELECT k, MAX(price * 0.5) FROM t GROUP BY k", 1),
+            ("SELECT FLOOR(price), COUNT(*) FROM t GROUP BY FLOOR(price)", 2),
+        ] {
+            let held = state(query, true);
+            assert_eq!([lost(&held, &state(query, false)), lost(&held, &held)], [columns, 0], "{query}");
+        }
+    }
+}
