@@ -17,7 +17,6 @@ use weir_sql::{Joins, PlanContext, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, RequestId};
-use weir_types::output::{CommittedSink, Place};
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
 use weir_types::restore::RestorePlan;
@@ -224,14 +223,12 @@ fn judged(
     planned: &Planned,
     graph: &JobGraph,
 ) -> Restoring {
-    let sinks = CommittedSink::of(graph).into_iter().filter(|_| !request.allow_duplicates);
-    let places: Vec<Place> = sinks.map(|sink| sink.place).collect();
     let into = Into {
-        name: &graph.name,
+        graph,
         owner: &request.owner,
         namespace: &request.namespace,
         claim: planned.claim_mode,
-        places: &places,
+        allow_duplicates: request.allow_duplicates,
     };
     node.read(|machine| restoring.judged(now(), &machine.0, into))
 }

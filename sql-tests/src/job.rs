@@ -6,10 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::task::LocalSet;
+use tokio::time::timeout;
 use weir_connector_control::filesystem::listing::visible_files;
 use weir_connector_control::filesystem::parts::{self, file_family};
 use weir_connector_kinds::filesystem;
@@ -82,12 +84,25 @@ impl Leg {
 
 /// What a script's job has written to its `print` and `blackhole` tables.
 #[derive(Clone, Debug)]
-pub struct Output(BTreeMap<String, Written>);
+pub struct Output {
+    tables: BTreeMap<String, Written>,
+    /// Of its last attempt.
+    pub work: Work,
+}
+
+/// What an attempt had done when it had read its input, and all that followed from that.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Work {
+    /// Rows that its sources have read.
+    pub read: u64,
+    /// Rows that subtasks have handed on: to others, and to sinks.
+    pub handed_on: u64,
+}
 
 impl Output {
     /// All tables, by name.
     pub fn tables(&self) -> impl Iterator<Item = (&str, &Written)> {
-        self.0.iter().map(|(name, written)| (name.as_str(), written))
+        self.tables.iter().map(|(name, written)| (name.as_str(), written))
     }
 
     /// One table's.
@@ -95,7 +110,7 @@ impl Output {
     /// # Errors
     /// `NOT_FOUND` if the job has no such table.
     pub fn table(&self, name: &str) -> Result<&Written> {
-        self.0.get(name).ok_or_else(|| Error::not_found(format!("the job writes no table {name} that is kept")))
+        self.tables.get(name).ok_or_else(|| Error::not_found(format!("the job writes no table {name} that is kept")))
     }
 }
 
@@ -127,9 +142,9 @@ fn run_paced(script: &str, legs: &[Leg], seed: Option<u64>) -> Result<Output> {
             for leg in legs {
                 job.leg(leg).await?;
             }
-            Ok(Output(job.observed.written()))
+            Ok(Output { tables: job.observed.written(), work: job.work })
         };
-        tokio::time::timeout(DEADLINE, legs).await.unwrap_or_else(|_| Err(Error::internal("the job does not end")))
+        timeout(DEADLINE, legs).await.unwrap_or_else(|_| Err(Error::internal("the job does not end")))
     })
 }
 
@@ -154,6 +169,7 @@ struct Job {
     splits: BTreeMap<OperatorUid, Vec<SplitPosition>>,
     /// Source subtasks of this attempt that have read everything.
     drained: BTreeSet<SubtaskId>,
+    work: Work,
 }
 
 impl Job {
@@ -171,6 +187,7 @@ impl Job {
             completed: None,
             splits: BTreeMap::new(),
             drained: BTreeSet::new(),
+            work: Work::default(),
         })
     }
 
@@ -231,6 +248,16 @@ impl Job {
                     self.on_event(next_event(job).await?)?;
                 }
                 job.tell(Control::Finish).await;
+                while job.ended().len() < job.subtasks().len()
+                    && !matches!(timeout(LOOK_INTERVAL, job.event()).await, Ok(None))
+                {}
+                self.work = Work::default();
+                for (subtask, metrics) in
+                    job.subtasks().iter().filter_map(|subtask| Some((subtask, job.metrics(subtask)?)))
+                {
+                    self.work.read += if sources.contains(subtask) { metrics.rows_in.load(Relaxed) } else { 0 };
+                    self.work.handed_on += metrics.rows_out.load(Relaxed);
+                }
                 Ok(())
             }
         }
@@ -247,7 +274,7 @@ impl Job {
             }
             no_failure(job)?;
             // A timeout only means to look again.
-            let _again = tokio::time::timeout(LOOK_INTERVAL, changed).await;
+            let _again = timeout(LOOK_INTERVAL, changed).await;
         }
     }
 
@@ -382,7 +409,7 @@ fn no_failure(job: &LocalJob) -> Result<()> {
 
 async fn next_event(job: &mut LocalJob) -> Result<SubtaskEvent> {
     loop {
-        match tokio::time::timeout(LOOK_INTERVAL, job.event()).await {
+        match timeout(LOOK_INTERVAL, job.event()).await {
             Ok(Some(event)) => return Ok(event),
             Ok(None) => return Err(Error::internal("all subtasks have ended before their time")),
             Err(_) => no_failure(job)?,

@@ -8,6 +8,8 @@
 
 pub mod cases;
 mod connectors;
+pub mod duckdb;
 pub mod job;
 pub mod nexmark;
 pub mod rows;
+pub mod tpc;

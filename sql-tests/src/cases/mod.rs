@@ -8,6 +8,7 @@ mod file;
 pub mod flink;
 mod inputs;
 pub mod random;
+pub mod related;
 pub mod scripts;
 mod values;
 
@@ -21,7 +22,8 @@ use crate::job::{Leg, run};
 
 pub use file::{Cases, Question};
 pub use inputs::Input;
-pub use values::{Exactness, same};
+pub(crate) use inputs::Noise;
+pub use values::{Exactness, rows_left, same};
 
 /// Marks what Weir gives otherwise, on purpose or not yet.
 const SKIPPED: &str = "skipif weir";

@@ -29,6 +29,14 @@ impl Exactness {
     }
 }
 
+/// The same as [`left`], each row as its values with blanks between them.
+///
+/// # Errors
+/// As that.
+pub fn rows_left(directory: &Path) -> Result<Vec<String>> {
+    left(directory)?.iter().map(|row| Ok(fields(row)?.join(" "))).collect()
+}
+
 /// The rows that are left when all changes in the files of a directory are made, as JSON objects.
 ///
 /// # Errors

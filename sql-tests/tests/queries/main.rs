@@ -11,5 +11,6 @@ mod processes;
 mod settled;
 mod statements;
 mod tables;
+mod tpc;
 mod versions;
 mod watermarks;

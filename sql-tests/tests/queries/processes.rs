@@ -79,7 +79,7 @@ fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> Written {
 }
 
 /// A cluster whose TaskManagers are lost only when they are killed, and not because they had to wait for their turn.
-fn cluster(task_managers: u32) -> Cluster {
+pub(crate) fn cluster(task_managers: u32) -> Cluster {
     Cluster::start_with(task_managers, 2, &["heartbeat.timeout_ms=60000"])
 }
 
@@ -87,7 +87,7 @@ fn in_state(detail: &JobDetail, state: JobState) -> bool {
     detail.summary.as_ref().is_some_and(|job| job.state() == state)
 }
 
-async fn finished(cluster: &Cluster, job: &str) {
+pub(crate) async fn finished(cluster: &Cluster, job: &str) {
     job_until_within(PATIENCE, cluster, job, "finished", |detail| in_state(detail, JobState::Finished)).await;
 }
 

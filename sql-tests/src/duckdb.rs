@@ -1,0 +1,69 @@
+//! DuckDB's command line, which says what the answer is.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use weir_types::{Error, Result};
+
+/// See the module's documentation.
+pub struct DuckDb(PathBuf);
+
+impl DuckDb {
+    /// The one that `WEIR_DUCKDB` names, or that on the PATH.
+    ///
+    /// # Panics
+    /// If there is none although `CI` is set.
+    pub fn find() -> Option<Self> {
+        let path = std::env::var_os("WEIR_DUCKDB").map_or_else(|| "duckdb".into(), PathBuf::from);
+        let version = Command::new(&path).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
+        if version.is_ok_and(|status| status.success()) {
+            return Some(Self(path));
+        }
+        assert!(std::env::var_os("CI").is_none(), "CI is set, but there is no {}", path.display());
+        eprintln!("skipped: there is no DuckDB on the PATH, and WEIR_DUCKDB names none");
+        None
+    }
+
+    /// The statement that makes a table of the JSON lines in a file; `columns` are as in Weir.
+    pub fn table(name: &str, columns: &str, path: &Path) -> String {
+        let columns = columns.replace("STRING", "VARCHAR");
+        let named: Vec<String> = columns.split(", ").map(|column| column.replacen(' ', ": '", 1) + "'").collect();
+        format!(
+            "CREATE TABLE {name} AS SELECT * FROM read_json('{}', format = 'newline_delimited', columns = {{{}}});\n",
+            path.display(),
+            named.join(", ")
+        )
+    }
+
+    /// The rows of each query, which has so many columns, as JSON values with blanks between them; or why it is refused.
+    ///
+    /// # Errors
+    /// `IO` unless it can be started.
+    pub fn answers(&self, declarations: &str, queries: &[(String, usize)]) -> Result<Vec<Result<Vec<String>, String>>> {
+        let failed = |error| Error::io("DuckDB cannot be asked", &error);
+        let directory = tempfile::tempdir().map_err(failed)?;
+        let answer = |number: usize| directory.path().join(format!("{number}.txt"));
+        let mut script = declarations.to_owned();
+        for (number, (query, columns)) in queries.iter().enumerate() {
+            let names: Vec<String> = (0..*columns).map(|column| format!("c{column}")).collect();
+            let values: Vec<String> =
+                names.iter().map(|name| format!("COALESCE(to_json({name})::VARCHAR, 'null')")).collect();
+            script.push_str(&format!(
+                "COPY (SELECT concat({}) FROM ({query}) AS answers ({})) TO '{}' (FORMAT csv, HEADER false, QUOTE '', DELIMITER '\t');\n",
+                values.join(", ' ', "),
+                names.join(", "),
+                answer(number).display()
+            ));
+        }
+        let file = directory.path().join("script.sql");
+        std::fs::write(&file, script).map_err(failed)?;
+        let input = std::fs::File::open(&file).map_err(failed)?;
+        let ran = Command::new(&self.0).arg(":memory:").stdin(input).output().map_err(failed)?;
+        let said = String::from_utf8_lossy(&ran.stderr).into_owned();
+        let rows = |number: usize| {
+            let text = std::fs::read_to_string(answer(number)).map_err(|_| said.clone())?;
+            Ok(text.lines().map(str::to_owned).collect())
+        };
+        Ok((0..queries.len()).map(rows).collect())
+    }
+}
