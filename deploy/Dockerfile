@@ -1,6 +1,6 @@
 # Weir's image: what `deploy/rootfs` has gathered, and nothing else.
 #
-#   cargo build --release --bins && deploy/rootfs target/release target/image && docker build -t weir target/image
+#   cargo xtask dist && docker build -t weir target/dist/image
 
 FROM scratch
 COPY system /

@@ -59,7 +59,10 @@ spec:
     spec:
       # Longer than a server takes to end in order.
       terminationGracePeriodSeconds: 40
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
+        seccompProfile: {type: RuntimeDefault}}
+      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      enableServiceLinks: false
       containers:
         - name: store
           image: weir
@@ -92,7 +95,10 @@ spec:
     metadata: {labels: {app: weir-jobmanager}}
     spec:
       terminationGracePeriodSeconds: 40
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
+        seccompProfile: {type: RuntimeDefault}}
+      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      enableServiceLinks: false
       containers:
         - name: jobmanager
           image: weir
@@ -141,7 +147,10 @@ spec:
     metadata: {labels: {app: weir-taskmanager}}
     spec:
       terminationGracePeriodSeconds: 40
-      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch,
+        seccompProfile: {type: RuntimeDefault}}
+      # The variables that Kubernetes would add for every service begin as those of Weir do.
+      enableServiceLinks: false
       containers:
         - name: taskmanager
           image: weir

@@ -3,7 +3,7 @@ Name: weir
 Version: %{weir_version}
 Release: 1
 Summary: Distributed stream processing engine: SQL over streams
-License: Apache-2.0 AND others, see /usr/share/doc/weir/THIRD-PARTY
+License: Apache-2.0
 Requires(post): shadow-utils
 AutoReqProv: no
 Requires: glibc >= %{weir_glibc}

@@ -1,5 +1,5 @@
-//! `cargo xtask dist`: an archive, a `.deb` and an `.rpm` of the same files: all programs in one, manual pages, completions, a systemd
-//! unit, configuration, and the licences of everything that is linked.
+//! `cargo xtask dist`: an archive, a `.deb`, an `.rpm` and what the container image is built from, of the same files:
+//! all programs in one, manual pages, completions, a systemd unit, configuration, and the licences of everything that is linked.
 
 mod notices;
 
@@ -55,6 +55,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
     for file in made.into_iter().flatten() {
         println!("{} ({} MB)", file.display(), fs::metadata(&file)?.len() / 1_000_000);
     }
+    println!("the container image: docker build -t weir {}", package.image()?.display());
     Ok(())
 }
 
@@ -64,7 +65,13 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
     let mut command = cargo();
     command.args(["build", "--release", "--locked", "--workspace", "--features", "weir/packages"]);
     command.args(["--bin", "weir-all", "--bin", "weir-pages"]);
+    // It would be stripped.
+    command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    let mut built = run::target_directory()?;
     if glibc != "host" {
+        // Cargo does not know which C library it has built against, and would take what it has for another one.
+        built = output.join(format!("glibc-{glibc}"));
+        command.arg("--target-dir").arg(&built);
         let zig = output.join("zig");
         if !zig.join("bin/cargo-zigbuild").exists() {
             succeed(Command::new("python3").args(["-m", "venv"]).arg(&zig))
@@ -76,7 +83,7 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
                 "ziglang==0.17.1",
             ]))?;
         }
-        // As `cc`, since another linker by name would make cargo compile everything anew.
+        // As `cc`, which both compiles the C of dependencies and links.
         let linkers = output.join("linkers");
         fs::create_dir_all(&linkers)?;
         let target = format!("{}-linux-gnu.{glibc}", std::env::consts::ARCH);
@@ -92,7 +99,7 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
         command.env("PATH", format!("{}:{path}", linkers.display()));
     }
     succeed(&mut command)?;
-    Ok(run::target_directory()?.join("release"))
+    Ok(built.join("release"))
 }
 
 fn host_glibc() -> Result<String> {
@@ -116,9 +123,10 @@ impl Package {
             let name = format!("{server}.toml");
             fs::copy(deploy.join("package").join(&name), etc.join(&name))?;
         }
-        let unit = fs::read_to_string(deploy.join("systemd/weir@.service"))?;
-        let units = self.directory("usr/lib/systemd/system")?;
-        fs::write(units.join("weir@.service"), unit.replace("/usr/local/bin/", "/usr/bin/"))?;
+        fs::copy(
+            deploy.join("systemd/weir@.service"),
+            self.directory("usr/lib/systemd/system")?.join("weir@.service"),
+        )?;
         fs::copy(deploy.join("package/sysusers.conf"), self.directory("usr/lib/sysusers.d")?.join("weir.conf"))?;
         let documents = self.directory("usr/share/doc/weir")?;
         fs::copy(root().join("LICENSE"), documents.join("copyright"))?;
@@ -165,6 +173,18 @@ impl Package {
         tar.arg("-C").arg(&self.files).arg("etc");
         succeed(&mut tar)?;
         Ok(Some(file))
+    }
+
+    /// What an image is built from.
+    fn image(&self) -> Result<PathBuf> {
+        let image = self.output.join("image");
+        succeed(Command::new(root().join("deploy/rootfs")).arg(self.files.join("usr/bin")).arg(&image))?;
+        let documents = image.join("system/usr/share/doc/weir");
+        fs::create_dir_all(&documents)?;
+        for name in ["copyright", "THIRD-PARTY"] {
+            fs::copy(self.files.join("usr/share/doc/weir").join(name), documents.join(name))?;
+        }
+        Ok(image)
     }
 
     fn deb(&self) -> Result<Option<PathBuf>> {
