@@ -93,6 +93,7 @@ impl Cluster {
     /// Time passes, in which no row comes.
     fn wait(&mut self, seconds: u64) {
         let progress = |subtask: &SubtaskId| SubtaskProgress {
+            splits: Vec::new(),
             subtask: subtask.clone(),
             rows_in: 0,
             rows_out: 0,

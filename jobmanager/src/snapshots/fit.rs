@@ -40,8 +40,8 @@ pub(crate) async fn fitted(
     let joins = &joins[..if anew.0.keeps_joins { joins.len() } else { 1 }];
     let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
     let (mut least, mut best) = (misfit(&anew.1), anew);
-    for (joins, has_legacy_types) in types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(1)
-    {
+    let earlier: Vec<_> = types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(1).collect();
+    for (joins, has_legacy_types) in earlier {
         if least.is_none() {
             break;
         }

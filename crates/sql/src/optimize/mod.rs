@@ -36,6 +36,9 @@ pub enum Joins {
 /// A relation, and for each of some filters whether its rows have passed that.
 type Filtered = (Arc<Rel>, Vec<bool>);
 
+/// A relation, and the filters that it is asked to take.
+type Offer = (*const Rel, Vec<Expr>);
+
 /// Rewrites the relations of one job.
 pub(crate) struct Optimizer<'a> {
     catalog: &'a Catalog,
@@ -46,7 +49,7 @@ pub(crate) struct Optimizer<'a> {
     /// Relations with several readers: a filter of one is none of the others'.
     shared: HashSet<*const Rel>,
     /// What has become of relations; each is kept, as it is known by its address.
-    done: HashMap<(*const Rel, Vec<Expr>), (Arc<Rel>, Filtered)>,
+    done: HashMap<Offer, (Arc<Rel>, Filtered)>,
     /// Why joins stay in the order of the script.
     staying: HashMap<*const Rel, Option<String>>,
 }

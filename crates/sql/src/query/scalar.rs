@@ -130,7 +130,8 @@ impl<'a> Scalars<'a> {
         }
         let (data_type, mut value) = (rel.columns[width].data_type.clone(), column(width));
         let (mut nullable, mut knows_nothing) = (true, true);
-        if !aggregates && !(keys.is_empty() && is_single(&rel)) {
+        let has_one_row = aggregates || (keys.is_empty() && is_single(&rel));
+        if !has_one_row {
             // Two rows of a key that nobody asks for are no fault.
             let is_asked = !row.read_by(&rel).is_empty() || (width > 0 && !self.binder.catalog.as_written);
             (rel, value) = gathered(rel, (width, is_asked), at)?;

@@ -16,6 +16,7 @@ use super::keyed::Keyed;
 use crate::definition::Text;
 
 /// A compiled regular expression.
+#[expect(clippy::large_enum_variant, reason = "there is one for a column, and nearly all are the large one")]
 pub(super) enum Pattern {
     /// With the same as a search for a text, where it is one.
     Linear(Regex, Option<Keyed>),
