@@ -13,7 +13,7 @@ use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
-use weir_sql::{Joins, PlanContext, Planned};
+use weir_sql::{Joins, LEGACY_TYPES, PlanContext, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::{JobId, RequestId};
@@ -75,8 +75,23 @@ impl Planner {
         self.plan_with(request, Joins::Anew).await
     }
 
-    /// The same, with joins that are planned otherwise than those of a new job.
-    pub(crate) async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins) -> Result<Planned> {
+    /// The plan of a request's script that a snapshot fits best, of which that of a new job is one.
+    async fn fitted(
+        &self,
+        held: &restore::Held,
+        request: &pb::SubmitRequest,
+        anew: (Planned, JobGraph),
+    ) -> (Planned, JobGraph) {
+        let has_chosen_types = request.options.contains_key(LEGACY_TYPES) || request.sql.contains(LEGACY_TYPES);
+        let plan = |joins: Joins, has_legacy_types: bool| {
+            let mut request = request.clone();
+            request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
+            async move { self.plan_with(&request, joins).await }
+        };
+        fit::fitted(held, anew, has_chosen_types, plan).await
+    }
+
+    async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins) -> Result<Planned> {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
@@ -154,7 +169,7 @@ pub(crate) async fn new_job(
         Some((restoring, roots)) => {
             restore::check_streams(store, &restoring).await?;
             let held = restore::read(&restoring, &roots).await?;
-            (planned, graph) = fit::fitted(&held, planner, &request, (planned, graph)).await;
+            (planned, graph) = planner.fitted(&held, &request, (planned, graph)).await;
             Some((restoring, held))
         }
     };
@@ -208,7 +223,7 @@ pub(crate) async fn plan_restore(
     let (id, planned, graph) = script(planner, request).await?;
     restore::check_streams(store, &restoring).await?;
     let held = restore::read(&restoring, &roots).await?;
-    let (planned, graph) = fit::fitted(&held, planner, request, (planned, graph)).await;
+    let (planned, graph) = planner.fitted(&held, request, (planned, graph)).await;
     let sources = sources::enumerate(store, &id, &graph, Names::LookOver(ended), true).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
     let restoring = judged(node, restoring, request, &planned, &graph);

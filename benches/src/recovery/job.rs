@@ -11,7 +11,7 @@ use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
 
 use crate::feed::{Feed, now_ms, preload};
-use crate::output::Output;
+use crate::results::Output;
 
 /// Longer than anything takes on a loaded machine; a run that gets here has failed.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);

@@ -7,8 +7,8 @@ mod commands;
 mod feed;
 mod job;
 mod losses;
-mod output;
 mod report;
+mod results;
 mod sinks;
 
 use std::panic::AssertUnwindSafe;

@@ -156,6 +156,22 @@ fn keys_are_found_in_any_condition() {
 }
 
 #[test]
+fn rows_that_are_compared_with_a_value_learn_only_whether_that_holds() {
+    let outputs = |query: &str| {
+        let operators = planned(query, Joins::Anew).graph.unwrap().operators.into_iter();
+        let columns =
+            |operator: &Operator| operator.schema.fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
+        let joins = operators.filter(|operator| operator.name.contains("Join"));
+        joins.map(|join| format!("{} [{}]", join.name, columns(&join).join(" "))).collect::<Vec<_>>()
+    };
+    assert_eq!(outputs("SELECT CASE WHEN a > (SELECT AVG(a) FROM y) THEN s END FROM x"), ["LeftJoin [s $there]"]);
+    assert_eq!(outputs("SELECT s FROM x WHERE b = 1 OR 2 * (SELECT AVG(a) FROM y) < a"), ["LeftJoin [b s $there]"]);
+    let wide =
+        "SELECT s FROM x WHERE CAST(a AS DECIMAL(38, 2)) > (SELECT SUM(CAST(a AS DECIMAL(15, 2))) * 0.0001 FROM y)";
+    assert_eq!(outputs(wide), ["InnerJoin [s]"]);
+}
+
+#[test]
 fn filters_pass_what_keeps_state_by_the_keys_that_they_read() {
     let grouped = "SELECT * FROM (SELECT a, COUNT(*) AS n FROM x GROUP BY a)";
     assert_eq!(

@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 
 use weir_functions::types;
-use weir_proto::pb::client::v1 as pb;
 use weir_sql::{Joins, LEGACY_TYPES, Planned};
 use weir_state::schema::kept_tables;
+use weir_types::Result;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
 use weir_types::restore::{StateColumn, StateTable};
 
 use super::restore::Held;
-use crate::planning::Planner;
 
 const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new job would not have; with SET \
     'execution.state-recovery.joins' = 'PLAN_ANEW' it gets those, without the state of the old ones";
@@ -23,11 +22,12 @@ const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new j
 type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 
 /// The first that fits best of the plan of a new job and of those that earlier jobs had, as far as the user leaves that open.
-pub(crate) async fn fitted(
+/// `plan` plans the script with such joins, and if it is told to with [`LEGACY_TYPES`].
+pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &Held,
-    planner: &Planner,
-    request: &pb::SubmitRequest,
     anew: (Planned, JobGraph),
+    has_chosen_types: bool,
+    plan: impl Fn(Joins, bool) -> Planning,
 ) -> (Planned, JobGraph) {
     let uids = held.uids();
     // None: it takes all state, and all of its own is there.
@@ -35,7 +35,6 @@ pub(crate) async fn fitted(
         let kept = kept_tables(graph, &types::name);
         Some(lost(&held.tables, &kept)).filter(|lost| *lost > 0 || !kept.keys().all(|uid| uids.contains(uid)))
     };
-    let has_chosen_types = request.options.contains_key(LEGACY_TYPES) || request.sql.contains(LEGACY_TYPES);
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
     let joins = &joins[..if anew.0.keeps_joins { joins.len() } else { 1 }];
     let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
@@ -45,10 +44,8 @@ pub(crate) async fn fitted(
         if least.is_none() {
             break;
         }
-        let mut request = request.clone();
-        request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
         // What only today's planner takes has no snapshots of an earlier one.
-        let Ok(mut planned) = planner.plan_with(&request, joins.clone()).await else { continue };
+        let Ok(mut planned) = plan(joins.clone(), has_legacy_types).await else { continue };
         let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
         if misfit < least {
             let kept_types = format!(

@@ -97,7 +97,7 @@ impl From<&Deployment> for pb::Deployment {
             checkpoint_root: checkpoint_root.clone(),
             store_address: address.clone(),
             store: id.as_ref().map(ToString::to_string),
-            beacons: *markers,
+            markers: *markers,
         }
     }
 }
@@ -117,7 +117,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             checkpoint_root,
             store_address,
             store,
-            beacons,
+            markers,
         } = deployment;
         Ok(Self {
             term: Term(term),
@@ -129,7 +129,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             restore: restore.map(TryInto::try_into).transpose()?,
             checkpoint_root,
             store_address: StoreAddress { address: store_address, id: store.map(StoreId::new).transpose()? },
-            markers: beacons,
+            markers,
         })
     }
 }

@@ -66,7 +66,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
             splits: splits.iter().map(Into::into).collect(),
         }),
         Command::OutputSettled { job, settlement } => {
-            Wire::Discharged(pb::Discharged { job: job.to_string(), duty: Some(settlement.clone().into()) })
+            Wire::OutputSettled(pb::OutputSettled { job: job.to_string(), pending: Some(settlement.clone().into()) })
         }
         Command::Reserve(reserve) => Wire::Reserve(reserve.as_ref().into()),
         Command::Import(import) => Wire::Import(import.as_ref().into()),
@@ -150,8 +150,8 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         Wire::AddSplits(pb::AddSplits { job, attempt, splits }) => {
             Command::AddSplits { job: JobId::new(job)?, attempt: Attempt(attempt), splits: all(splits)? }
         }
-        Wire::Discharged(pb::Discharged { job, duty }) => {
-            Command::OutputSettled { job: JobId::new(job)?, settlement: required("duty", duty)?.into() }
+        Wire::OutputSettled(pb::OutputSettled { job, pending }) => {
+            Command::OutputSettled { job: JobId::new(job)?, settlement: required("pending", pending)?.into() }
         }
         Wire::Reserve(reserve) => Command::Reserve(Box::new(reserve.try_into()?)),
         Wire::Import(import) => Command::Import(Box::new(import.try_into()?)),
@@ -353,7 +353,7 @@ impl From<&StartAttempt> for pb::StartAttempt {
             attempt: attempt.0,
             placements: placements.iter().map(Into::into).collect(),
             splits: splits.iter().map(Into::into).collect(),
-            beacons: *markers,
+            markers: *markers,
         }
     }
 }
@@ -362,7 +362,7 @@ impl TryFrom<pb::StartAttempt> for StartAttempt {
     type Error = Error;
 
     fn try_from(start: pb::StartAttempt) -> Result<Self> {
-        let pb::StartAttempt { job, attempt, placements, splits, from, passed_over, parallelism, beacons } = start;
+        let pb::StartAttempt { job, attempt, placements, splits, from, passed_over, parallelism, markers } = start;
         Ok(Self {
             from: nonempty(from),
             passed_over: passed_over.into_iter().map(Into::into).collect(),
@@ -371,7 +371,7 @@ impl TryFrom<pb::StartAttempt> for StartAttempt {
             attempt: Attempt(attempt),
             placements: all(placements)?,
             splits: all(splits)?,
-            markers: beacons,
+            markers,
         })
     }
 }

@@ -58,18 +58,18 @@ pub(super) fn output_to_pb(output: Output) -> Option<pb::Output> {
     let Output { committed, pending, ending, markers_since } = output;
     Some(pb::Output {
         committed: committed.map(Into::into),
-        duty: pending.map(Into::into),
+        pending: pending.map(Into::into),
         ending: ending.map(|ending| change_to_pb(ending).into()),
-        beacons_since: markers_since.map(|attempt| attempt.0),
+        markers_since: markers_since.map(|attempt| attempt.0),
     })
 }
 
 pub(super) fn output_from_pb(output: Option<pb::Output>) -> Result<Output> {
-    let pb::Output { committed, duty, ending, beacons_since } = output.unwrap_or_default();
+    let pb::Output { committed, pending, ending, markers_since } = output.unwrap_or_default();
     Ok(Output {
         committed: committed.map(Into::into),
-        pending: duty.map(Into::into),
+        pending: pending.map(Into::into),
         ending: ending.map(change_from_pb).transpose()?,
-        markers_since: beacons_since.map(Attempt),
+        markers_since: markers_since.map(Attempt),
     })
 }

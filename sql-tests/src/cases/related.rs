@@ -40,7 +40,7 @@ pub fn subqueries(seed: u64) -> (String, usize) {
     let mut writer = Writer::new(seed);
     let (from, depth) = (writer.table(), 1 + writer.noise.below(2));
     let (id, key) = (writer.scope[0][0].clone(), writer.scope[0][1].clone());
-    match writer.noise.below(9) {
+    match writer.noise.below(10) {
         0 | 1 => (format!("SELECT {id} FROM {from} WHERE {}", writer.asking(depth)), 1),
         2 => (format!("SELECT {id} FROM {from} WHERE {} OR {}", writer.asking(depth), writer.filter(0)), 1),
         3 => (format!("SELECT {id}, {} FROM {from}", writer.asking(depth)), 2),
@@ -55,6 +55,16 @@ pub fn subqueries(seed: u64) -> (String, usize) {
             let (other, tie) = (writer.table(), writer.tie(1));
             let (second, asking) = (writer.scope[1][0].clone(), writer.asking(1));
             (format!("SELECT {id}, {second} FROM {from} JOIN {other} ON {tie} AND {asking}"), 2)
+        }
+        8 => {
+            let (op, value) = (writer.one_of(&["<", "<=", ">", ">="]), writer.scalar(1));
+            let compared = format!("{key} {op} {value}");
+            (
+                format!(
+                    "SELECT {id}, {compared}, CASE WHEN NOT {compared} THEN 1 WHEN {compared} THEN 2 END FROM {from}"
+                ),
+                3,
+            )
         }
         _ => {
             let (join, rows) = (writer.one_of(&["JOIN", "LEFT JOIN"]), writer.rows(depth));

@@ -10,22 +10,22 @@ mod source;
 mod tests;
 mod transactions;
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use tracing::warn;
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
+use weir_types::backoff::Backoff;
 use weir_types::{Error, Result};
 
 use crate::Runtime;
 
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-
 /// No broker answers: one is asked again.
-async fn pause(error: &Error) {
-    warn!(%error, "Kafka does not answer, trying again");
-    tokio::time::sleep(RETRY_AFTER).await;
+async fn pause(backoff: &mut Backoff, error: &Error) {
+    let pause = backoff.failed();
+    if backoff.is_news() {
+        warn!(%error, "Kafka does not answer, trying again");
+    }
+    tokio::time::sleep(pause).await;
 }
 
 /// Both connectors: options tell them apart.

@@ -19,6 +19,7 @@ use weir_connector_kinds::kafka::{
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_kafka_client::{Client, Config, NewRecord, Producer, partition_of};
+use weir_types::backoff::Backoff;
 use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::BarrierId;
@@ -288,9 +289,10 @@ impl Places {
         if !self.is_fixed && place.is_none() {
             return Ok(None);
         }
+        let mut backoff = Backoff::default();
         let partitions = loop {
             match producer.partitions(topic).await {
-                Err(error) if error.code == Code::Unavailable => pause(&error).await,
+                Err(error) if error.code == Code::Unavailable => pause(&mut backoff, &error).await,
                 partitions => break partitions?.max(1),
             }
         };
@@ -330,9 +332,10 @@ impl Sender {
 
 /// Queues a record, however long that takes. What a producer has failed with for good is no matter of waiting.
 pub(super) async fn send(producer: &mut Producer, record: &NewRecord<'_>) -> Result<()> {
+    let mut backoff = Backoff::default();
     loop {
         match producer.send(record).await {
-            Err(error) if error.code == Code::Unavailable => pause(&error).await,
+            Err(error) if error.code == Code::Unavailable => pause(&mut backoff, &error).await,
             sent => return sent,
         }
     }
@@ -356,9 +359,10 @@ impl Output for Sender {
     type Piece = Piece;
 
     async fn start(&mut self) -> Result<()> {
+        let mut backoff = Backoff::default();
         self.producer = Some(loop {
             match Producer::open(&self.client).await {
-                Err(error) if error.code.is_retryable() => pause(&error).await,
+                Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
                 opened => break opened?,
             }
         });

@@ -14,6 +14,7 @@ use weir_connector_kinds::kafka::positions::parse_split;
 use weir_connector_kinds::kafka::{self as kind, properties};
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_kafka_client::{Batch, Client, Config, OffsetAt, Reader, TopicPartition};
+use weir_types::backoff::Backoff;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
@@ -342,9 +343,10 @@ async fn read(
 /// Reads a partition whose position is not there any more from where the table says.
 async fn go_on(client: &Client, reader: &mut Reader, at: OffsetAt, why: Error) -> Result<()> {
     let Some(partition) = reader.lost().cloned() else { return Err(why) };
+    let mut backoff = Backoff::default();
     let from = loop {
         match client.offsets(std::slice::from_ref(&partition), at).await {
-            Err(error) if error.code.is_retryable() => pause(&error).await,
+            Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
             offsets => break offsets?.get(&partition).copied().unwrap_or(0),
         }
     };

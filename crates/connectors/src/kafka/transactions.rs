@@ -5,6 +5,7 @@
 use weir_connector_kinds::kafka::transactions::Transaction;
 use weir_kafka_client::{Prepared, Producer};
 use weir_types::Result;
+use weir_types::backoff::Backoff;
 use weir_types::ids::BarrierId;
 
 use super::pause;
@@ -27,9 +28,10 @@ impl Transactions {
 
     /// Makes sure that what is sent next belongs to a transaction.
     pub(super) async fn enter(&mut self, producer: &mut Producer) -> Result<()> {
+        let mut backoff = Backoff::default();
         while !self.is_open {
             match producer.begin(&self.next.name(&self.family)).await {
-                Err(error) if error.code.is_retryable() => pause(&error).await,
+                Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
                 begun => {
                     begun?;
                     self.is_open = true;

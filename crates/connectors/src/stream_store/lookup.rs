@@ -1,11 +1,10 @@
 //! A stream that a lookup join asks.
 
-use std::time::Duration;
-
 use tracing::info;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::lookup::{Change, LookupContext};
 use weir_store_client::StoreClient;
+use weir_types::backoff::Backoff;
 use weir_types::store::PartitionInfo;
 use weir_types::stream::Offset;
 use weir_types::{Result, splits};
@@ -16,9 +15,10 @@ use crate::lookup::{Reader, Sender, load};
 pub(super) async fn follow(context: &LookupContext, sender: &Sender) -> Result<()> {
     let name = stream(&context.spec.table.connector)?;
     let client = StoreClient::of(&context.store_address)?;
+    let mut backoff = Backoff::default();
     let info = loop {
         match client.describe_stream(&name).await {
-            Err(error) if error.code.is_retryable() => tokio::time::sleep(Duration::from_millis(200)).await,
+            Err(error) if error.code.is_retryable() => tokio::time::sleep(backoff.failed()).await,
             described => break described?,
         }
     };

@@ -5,6 +5,7 @@ pub(crate) mod cast;
 mod compare;
 pub(crate) mod decimal;
 mod encoding;
+mod equality;
 mod hash;
 mod instants;
 pub(crate) mod json;
@@ -14,7 +15,6 @@ mod math;
 pub(crate) mod nested;
 mod once;
 mod ordered;
-mod parts;
 mod percentile;
 mod printf;
 pub(crate) mod random;
@@ -52,7 +52,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
         nested::FUNCTIONS,
         once::FUNCTIONS,
         ordered::FUNCTIONS,
-        parts::FUNCTIONS,
+        equality::FUNCTIONS,
         percentile::FUNCTIONS,
         printf::FUNCTIONS,
         random::FUNCTIONS,

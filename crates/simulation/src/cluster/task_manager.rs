@@ -105,6 +105,7 @@ impl TaskManager {
             watermark_ms: i64::MIN,
             state_bytes: 0,
             lag: None,
+            splits: Vec::new(),
         };
         self.attempts.values().flat_map(|running| &running.subtasks).map(progress).collect()
     }

@@ -1,12 +1,11 @@
 //! What follows from a condition that has to be true.
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::{BinaryExpr, ExprSchemable, Operator};
 use datafusion::prelude::Expr;
 use weir_functions::types;
 
 use crate::relations::join::Reads;
-use crate::relations::simplify::{can_fail, conjunction, conjuncts, encoded_depth};
+use crate::relations::simplify::{can_fail, conjunction, conjuncts, encoded_depth, replaced};
 use crate::relations::{Rel, numbered_schema};
 
 /// Deepest filter that is moved: what is put around it on its way must still fit.
@@ -121,15 +120,6 @@ pub(super) fn is_exact(expr: &Expr, over: &Rel) -> bool {
 pub(super) fn following(filters: &[Expr], one: &Expr, other: &Expr) -> Vec<Expr> {
     let of_one = filters.iter().filter(|filter| subject(filter) == Some(one) && is_movable(filter));
     of_one.map(|filter| replaced(filter, one, other)).filter(is_movable).collect()
-}
-
-fn replaced(filter: &Expr, old: &Expr, new: &Expr) -> Expr {
-    let replaced = filter.clone().transform_down(|part| match part == *old {
-        true => Ok(Transformed::new(new.clone(), true, TreeNodeRecursion::Jump)),
-        false => Ok(Transformed::no(part)),
-    });
-    // The closure never fails, and neither does a traversal by itself.
-    replaced.data().unwrap_or_else(|_| filter.clone())
 }
 
 pub(super) fn is_order(op: Operator) -> bool {

@@ -32,7 +32,7 @@ impl Optimizer<'_> {
             return Ok((self.passing(&ordered, Vec::new())?, vec![true; filters.len()]));
         }
         let width = join.left.columns.len();
-        let kind = without_padding(join.kind, filters, width);
+        let kind = without_padding(join.kind, filters, width, true);
         let mut asked = Asked { keys: join.keys.clone(), ..Asked::default() };
         join.condition.iter().flat_map(conjuncts).for_each(|condition| asked.add(kind, &condition, width));
         let taken = filters.iter().map(|filter| asked.take(kind, filter, width)).collect();

@@ -59,10 +59,16 @@ impl Binder<'_> {
         let grouping = Grouping::bind(plain, groups, &source.rel.columns)?;
         let cx = Context { calls: Some(&calls), overs: Some(&overs), grouping: Some(&grouping), ..plain };
         let cx = Context { scalars: Some(&scalars), ..cx };
-        let bound = selection.bind(cx)?;
-        let having = having
-            .map(|having| Ok((Context { overs: None, ..cx }.condition(having)?, start(having.span(), at))))
-            .transpose()?;
+        let mut bound = selection.bind(cx)?;
+        bound.iter_mut().for_each(|value| value.expr = scalars.compared(&value.expr, false));
+        let of_groups = Context { overs: None, ..cx };
+        // A name that SELECT gives counts where no column has it.
+        let condition = |having| {
+            let by_names =
+                |error| selection.written_out(cx, having).and_then(|own| of_groups.condition(&own)).map_err(|_| error);
+            of_groups.condition(having).or_else(by_names)
+        };
+        let having = having.map(|having| Ok((condition(having)?, start(having.span(), at)))).transpose()?;
         let borders = [(Role::WindowStart, Role::WindowEnd), (Role::ClockStart, Role::ClockEnd)];
         let windowed = group_window.is_some() || borders.iter().any(|(a, b)| grouping.by(*a) && grouping.by(*b));
         if !windowed && grouping.keys.iter().any(|key| key.role.is_of_window()) && is_in_window(&source.rel) {

@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod binder;
+mod compared;
 mod from;
 mod group_names;
 mod group_window;
@@ -182,7 +183,8 @@ impl<'a> Binder<'a> {
         let (overs, scalars) = (Overs::new(windows), Scalars::new(self));
         let plain = self.context(source.scope(), at);
         let cx = Context { overs: Some(&overs), scalars: Some(&scalars), ..plain };
-        let values = selection.bind(cx)?;
+        let mut values = selection.bind(cx)?;
+        values.iter_mut().for_each(|value| value.expr = scalars.compared(&value.expr, false));
         let qualified = selection.qualified(cx)?;
         let items = &selection.items;
         let (input, results) = with_calls(Arc::clone(&source.rel), overs.calls.take());

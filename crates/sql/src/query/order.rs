@@ -93,7 +93,7 @@ impl<'e> Selection<'e> {
     }
 
     /// The expression with the names that SELECT gives written out, as Flink reads it. What is selected stays as it is.
-    fn written_out(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<ast::Expr> {
+    pub(super) fn written_out(&self, cx: Context<'_>, expr: &ast::Expr) -> Result<ast::Expr> {
         let mut written = expr.clone();
         if self.items.iter().any(|item| matches!(item.expr, ItemExpr::Ast(selected) if selected == expr)) {
             return Ok(written);

@@ -42,13 +42,15 @@ pub(crate) struct Scalar {
     /// Tells its placeholder from others.
     number: usize,
     /// One row at most for each key; the keys are its first columns.
-    rows: Correlated,
+    pub(super) rows: Correlated,
     /// What the keys must equal, over the columns around the subquery.
-    keys: Vec<(Expr, Operator)>,
+    pub(super) keys: Vec<(Expr, Operator)>,
     /// What it names of the row around it, over the same columns.
     named: BTreeMap<usize, Expr>,
     /// Over the columns of its row, which are NULL where there is none.
-    value: Expr,
+    pub(super) value: Expr,
+    /// Over the same: its row counts as none unless this is true.
+    condition: Option<Expr>,
 }
 
 /// The values of subqueries that have been joined, by the numbers of their placeholders.
@@ -87,6 +89,7 @@ impl<'a> Scalars<'a> {
             let hint = "Aggregate in a query within that one, and name its column.";
             refuse_if(outer && !own, at, "an aggregate of nothing but the row around a subquery", hint)?;
         }
+        let calls: Vec<Call> = calls.iter().map(|call| call.map(|expr| self.compared(expr, false))).collect();
         let (rel, joined) = with_scalars(Arc::clone(&source.rel), self.found())?;
         let hint =
             "Windows take rows once, and a subquery's value changes: join a table FOR SYSTEM_TIME AS OF instead.";
@@ -99,19 +102,39 @@ impl<'a> Scalars<'a> {
     /// that are none of its columns.
     pub(super) fn add(
         &self,
-        (rows, keys): (Correlated, Vec<(Expr, Operator)>),
+        rows: (Correlated, Vec<(Expr, Operator)>),
         value: Expr,
         further: &BTreeMap<usize, Expr>,
     ) -> Expr {
+        self.add_if(rows, (value, None), further)
+    }
+
+    /// The same for a row that may have to fulfil a condition.
+    pub(super) fn add_if(
+        &self,
+        (rows, keys): (Correlated, Vec<(Expr, Operator)>),
+        (value, condition): (Expr, Option<Expr>),
+        further: &BTreeMap<usize, Expr>,
+    ) -> Expr {
         let mut named: Vec<usize> = rows.row.read_by(&rows.rel).into_keys().collect();
-        rows.row.replace(&value, &mut |index| {
-            named.push(index);
-            column(index)
-        });
+        for expr in condition.iter().chain([&value]) {
+            rows.row.replace(expr, &mut |index| {
+                named.push(index);
+                column(index)
+            });
+        }
         let named = named.into_iter().map(|at| (at, further.get(&at).cloned().unwrap_or_else(|| column(at)))).collect();
         let number = self.binder.catalog.number();
-        self.found.borrow_mut().push(Scalar { number, rows, keys, named, value });
-        Expr::Column(DfColumn::new_unqualified(format!("?{number}")))
+        self.found.borrow_mut().push(Scalar { number, rows, keys, named, value, condition });
+        placeholder(number)
+    }
+
+    /// Takes the subquery of a placeholder out, if it `is_wanted` and none is asked for the value of another.
+    pub(super) fn take(&self, of: &Expr, is_wanted: impl Fn(&Scalar) -> bool) -> Option<Scalar> {
+        let mut found = self.found.borrow_mut();
+        let is_nested = found.iter().flat_map(Scalar::asked_for).any(has_placeholder);
+        let place = found.iter().position(|scalar| placeholder(scalar.number) == *of && is_wanted(scalar));
+        Some(found.remove(place.filter(|_| !is_nested)?))
     }
 
     /// `(SELECT …)`
@@ -178,7 +201,11 @@ impl Scalar {
 
     /// The columns around it by which it is asked.
     pub(super) fn reads(&self, into: &mut impl FnMut(usize)) {
-        self.keys.iter().map(|(key, _)| key).chain(self.named.values()).for_each(|expr| columns_of(expr, into));
+        self.asked_for().for_each(|expr| columns_of(expr, into));
+    }
+
+    fn asked_for(&self) -> impl Iterator<Item = &Expr> {
+        self.keys.iter().map(|(key, _)| key).chain(self.named.values())
     }
 }
 
@@ -187,14 +214,16 @@ pub(crate) fn with_scalars(input: Arc<Rel>, scalars: Vec<Scalar>) -> Result<(Arc
     let (mut rel, mut joined) = (input, Joined::default());
     for scalar in scalars {
         // It may be asked for the value of an earlier one.
-        let Scalar { number, rows, keys, named, value } = scalar.over(|expr, _| Ok(joined.resolve(expr)))?;
+        let Scalar { number, rows, keys, named, value, condition } = scalar.over(|expr, _| Ok(joined.resolve(expr)))?;
         let first = rel.columns.len();
         let named = |index: usize| named.get(&index).cloned().unwrap_or_else(|| column(index));
-        let value = rows.row.replace(&substitute(&value, &mut |index| column(first + index)), &mut &named);
-        joined.0.insert(number, value);
+        let of_both =
+            |expr: &Expr| rows.row.replace(&substitute(expr, &mut |index| column(first + index)), &mut &named);
+        joined.0.insert(number, of_both(&value));
+        let condition = condition.as_ref().map(of_both);
         let (found, asked) = rows.joinable(&rel, &named)?;
         let keys = keys.into_iter().zip(first..).map(|((key, op), index)| binary_expr(key, op, column(index)));
-        rel = join(JoinKind::Left, rel, found, keys.chain(asked).collect(), None)?;
+        rel = join(JoinKind::Left, rel, found, keys.chain(asked).chain(condition).collect(), None)?;
     }
     Ok((rel, joined))
 }
@@ -228,6 +257,9 @@ impl Binder<'_> {
         let scalars = Scalars::new(self);
         let plain = self.context(source.scope(), start(condition.span(), at));
         let condition = Context { scalars: Some(&scalars), ..plain }.condition(condition)?.expr;
+        // A comparison by itself becomes the condition of an inner join.
+        let is_either = matches!(&condition, Expr::BinaryExpr(binary) if binary.op == Operator::Or);
+        let condition = if is_either { scalars.compared(&condition, true) } else { condition };
         let (rel, joined) = with_scalars(Arc::clone(&source.rel), scalars.found())?;
         filtered(rel, vec![joined.resolve(&condition)])
     }
@@ -313,6 +345,10 @@ fn gathered(rel: Arc<Rel>, (width, is_asked): (usize, bool), at: Location) -> Re
     }
     let columns = columns.into_iter().map(|column| Column { nullable: true, ..column });
     Ok((grouped.project((0..width).map(column).chain([only]).zip(columns)), column(width)))
+}
+
+fn placeholder(number: usize) -> Expr {
+    Expr::Column(DfColumn::new_unqualified(format!("?{number}")))
 }
 
 /// Whether an expression waits for a subquery to be joined.

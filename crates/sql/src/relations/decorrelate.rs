@@ -23,6 +23,7 @@ use super::simplify::{conjunction, conjuncts};
 use crate::error::unsupported;
 
 /// A subquery that may name the row around it.
+#[derive(Clone)]
 pub(crate) struct Correlated {
     pub(crate) rel: Arc<Rel>,
     pub(crate) row: OuterRow,

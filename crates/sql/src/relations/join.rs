@@ -246,7 +246,7 @@ impl Join {
     /// The rows of the join that fulfil further conditions.
     fn filtered(&self, conditions: Vec<Expr>) -> Result<Arc<Rel>> {
         let width = self.left.columns.len();
-        let kind = nulls::without_padding(self.kind, &conditions, width);
+        let kind = nulls::without_padding(self.kind, &conditions, width, false);
         if matches!(self.bounds, Some(TimeBounds::Version { .. })) {
             let (of_left, above) =
                 conditions.into_iter().partition(|condition| Reads::of(condition, width) == Reads::Left);

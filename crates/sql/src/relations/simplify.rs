@@ -31,6 +31,16 @@ pub(crate) fn conjunction(exprs: impl IntoIterator<Item = Expr>) -> Option<Expr>
     exprs.into_iter().reduce(Expr::and)
 }
 
+/// An expression with one part in the place of another.
+pub(crate) fn replaced(expr: &Expr, old: &Expr, new: &Expr) -> Expr {
+    let replaced = expr.clone().transform_down(|part| match part == *old {
+        true => Ok(Transformed::new(new.clone(), true, TreeNodeRecursion::Jump)),
+        false => Ok(Transformed::no(part)),
+    });
+    // The closure never fails, and neither does a traversal by itself.
+    replaced.data().unwrap_or_else(|_| expr.clone())
+}
+
 /// Keeps what stands behind AND and OR from failing on rows that are decided before it, as Flink does:
 /// `b <> 0 AND a / b > 1`. DataFusion may evaluate all sides on all rows, but the branches of a CASE only on their own.
 pub(crate) fn guard(expr: Expr) -> Result<Expr> {

@@ -21,6 +21,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 use tracing::{info, warn};
+use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -28,8 +29,6 @@ use super::super::name;
 
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 const ANSWER_AFTER_MAX: Duration = Duration::from_secs(30);
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
 /// Schemas that others refer to, in all.
 const REFERENCES_MAX: usize = 256;
 const CONTENT: HeaderValue = HeaderValue::from_static("application/vnd.schemaregistry.v1+json");
@@ -174,13 +173,15 @@ impl Registry {
 
     /// Asks until there is an answer; none: there is no such thing.
     async fn ask(&self, method: Method, path: &str, body: Option<String>) -> Result<Option<Value>> {
-        let (mut wait, body) = (RETRY_AFTER, Bytes::from(body.unwrap_or_default()));
+        let (mut backoff, body) = (Backoff::default(), Bytes::from(body.unwrap_or_default()));
         for url in self.urls.iter().cycle() {
             match self.ask_one(&method, &format!("{url}{path}"), body.clone()).await {
                 Err(error) if error.code.is_retryable() => {
-                    warn!(registry = %url, %error, "the schema registry does not answer, trying again");
-                    tokio::time::sleep(wait).await;
-                    wait = (wait * 2).min(RETRY_AFTER_MAX);
+                    let pause = backoff.failed();
+                    if backoff.is_news() {
+                        warn!(registry = %url, %error, "the schema registry does not answer, trying again");
+                    }
+                    tokio::time::sleep(pause).await;
                 }
                 answered => return answered,
             }

@@ -2,13 +2,24 @@
 
 use datafusion::logical_expr::{BinaryExpr, Operator};
 use datafusion::prelude::Expr;
+use weir_functions::definition::Nulls;
+use weir_functions::registry;
 use weir_types::graph::JoinKind;
 
 use crate::relations::column_index;
 
-/// The kind of a join whose rows have to fulfil these conditions.
-pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize) -> JoinKind {
-    let rejects = |of: &dyn Fn(usize) -> bool| conditions.iter().any(|condition| rejects_nulls(condition, of));
+/// Which columns are null, and whether it is known what functions make of that.
+struct Null<'f> {
+    columns: &'f dyn Fn(usize) -> bool,
+    knows_functions: bool,
+}
+
+/// The kind of a join whose rows have to fulfil these conditions. The kind is a part of a join's uid: joins as they are written stay
+/// without `knows_functions`.
+pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize, knows_functions: bool) -> JoinKind {
+    let rejects = |columns: &dyn Fn(usize) -> bool| {
+        conditions.iter().any(|condition| rejects_nulls(condition, &Null { columns, knows_functions }))
+    };
     // Where the left columns are nulls, a row of the right relation has no partner.
     let (needs_left, needs_right) = (rejects(&|column| column < width), rejects(&|column| column >= width));
     match kind {
@@ -25,7 +36,7 @@ pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize)
 }
 
 /// Whether a condition is never true where all these columns are null.
-fn rejects_nulls(condition: &Expr, columns: &dyn Fn(usize) -> bool) -> bool {
+fn rejects_nulls(condition: &Expr, columns: &Null<'_>) -> bool {
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::And, right }) => {
             rejects_nulls(left, columns) || rejects_nulls(right, columns)
@@ -40,9 +51,9 @@ fn rejects_nulls(condition: &Expr, columns: &dyn Fn(usize) -> bool) -> bool {
 }
 
 /// Whether an expression is null where all these columns are.
-fn is_null(expr: &Expr, columns: &dyn Fn(usize) -> bool) -> bool {
+fn is_null(expr: &Expr, columns: &Null<'_>) -> bool {
     if let Some(index) = column_index(expr) {
-        return columns(index);
+        return (columns.columns)(index);
     }
     let null = |expr: &Expr| is_null(expr, columns);
     match expr {
@@ -56,7 +67,15 @@ fn is_null(expr: &Expr, columns: &dyn Fn(usize) -> bool) -> bool {
         Expr::Between(between) => null(&between.expr),
         Expr::Like(like) => null(&like.expr),
         Expr::InList(list) => null(&list.expr),
-        Expr::ScalarFunction(call) => call.func.name() == "$field" && call.args.first().is_some_and(null),
+        Expr::ScalarFunction(call) => match call.func.name() {
+            "$field" => call.args.first().is_some_and(null),
+            _ if !columns.knows_functions => false,
+            "$cast" | "$try_cast" => call.args.first().is_some_and(null),
+            name => {
+                let propagates = registry().lookup(name).is_some_and(|found| matches!(found.nulls, Nulls::Propagate));
+                (propagates || name.starts_with("$decimal_")) && call.args.iter().any(null)
+            }
+        },
         _ => false,
     }
 }
