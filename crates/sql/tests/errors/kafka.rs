@@ -93,7 +93,7 @@ fn sink_parallelism_limits_the_sink_alone_and_keeps_keys_in_order() {
              CREATE TABLE b (k INT, v BIGINT) WITH ({kafka}, 'topic' = 'b', {options});
              INSERT INTO b {query};"
         );
-        let graph = plan(&script, &PlanContext::default()).unwrap().graph;
+        let graph = plan(&script, &PlanContext::default()).unwrap().graph.unwrap();
         let into_sink = graph.edges.last().unwrap().exchange.clone();
         (graph.chains().iter().map(|chain| chain.parallelism.get()).collect::<Vec<_>>(), into_sink)
     };

@@ -7,6 +7,7 @@ mod explain;
 mod imports;
 mod incremental;
 mod inspect;
+mod join_order;
 mod limits;
 mod policies;
 mod quotas;

@@ -46,6 +46,7 @@ impl Running {
                 watermark_ms: i64::MIN,
                 state_bytes: 0,
                 lag: None,
+                splits: Vec::new(),
             });
             self.play(said(FromTaskManager::Heartbeat(progress.to_vec()))) + self.play(Event::Tick) > 0
         };
