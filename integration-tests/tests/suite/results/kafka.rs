@@ -1,11 +1,13 @@
 //! From Kafka to Kafka through jobs whose processes die, and whose brokers do: committed readers see exactly what a batch program computes.
 
 use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::kafka::Topics;
+use weir_kafka_client::{NewRecord, Producer, TopicPartition};
 use weir_proto::pb::client::v1::JobState;
 
 use crate::support::exactly_once::{each_once, expected};
@@ -211,4 +213,59 @@ async fn the_published_tables_of_nexmark_are_written_and_read_unmodified() {
     let joined: Vec<Value> = joined.collect();
     assert!(joined.len() > EVENTS / 2, "most bids are for auctions that there are: {}", joined.len());
     assert_eq!(sorted(topics.read("out").await), sorted(joined));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_begins_and_ends_where_its_modes_say_and_an_offset_that_is_gone_fails_unless_it_may_be() {
+    let Some(topics) = Topics::start(&[("in", 1)]).await else { return };
+    let mut producer = Producer::open(&topics.client).await.expect("a producer");
+    // Brokers delete what is old, and refuse what lies far ahead.
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock").as_millis() as i64;
+    let time = |id: i64| now + id;
+    for id in 0..6 {
+        let value = json!({"id": id}).to_string();
+        let record = NewRecord { topic: "in", value: Some(value.as_bytes()), ..NewRecord::default() };
+        producer.send(&NewRecord { timestamp: Some(time(id)), ..record }).await.expect("a record");
+    }
+    producer.flush().await.expect("all records");
+    let cluster = Cluster::start(1, 2);
+    let ask = async |start: &str, end: &str| {
+        topics.client.commit("g", &BTreeMap::from([(TopicPartition::new("in", 0), 4)])).await.expect("an offset");
+        let script = format!(
+            "CREATE TEMPORARY TABLE t (id INT) WITH ({}, 'topic' = 'in', 'format' = 'json', 'properties.group.id' = 'g',
+                 'scan.startup.mode' = {start}, 'scan.bounded.mode' = {end});
+             SELECT * FROM t",
+            topics.connector()
+        );
+        let ran = cluster.weir(&["sql", "--format", "csv", "-e", &script]);
+        if ran.code == 0 { Ok(ran.stdout.lines().skip(1).collect::<String>()) } else { Err(ran.stderr) }
+    };
+    let at_time = |side: &str, id| format!("'timestamp', 'scan.{side}.timestamp-millis' = '{}'", time(id));
+    let at = |side: &str, id| format!("'specific-offsets', 'scan.{side}.specific-offsets' = 'partition:0,offset:{id}'");
+    let (earliest, latest, group) = ("'earliest-offset'", "'latest-offset'", "'group-offsets'");
+    for (start, end, ids) in [
+        (earliest, latest, "012345"),
+        (latest, latest, ""),
+        (group, latest, "45"),
+        (earliest, group, "0123"),
+        (&at_time("startup", 2), &at("bounded", 5), "234"),
+        (&at("startup", 1), &at_time("bounded", 3), "12"),
+    ] {
+        assert_eq!(ask(start, end).await.as_deref(), Ok(ids), "from {start} to {end}");
+    }
+
+    let gone = json!({"version": 1, "partitions": [{"topic": "in", "partition": 0, "offset": 3}]});
+    let gone = cluster.write("gone.json", &gone.to_string());
+    let mut delete = topics.kafka.tool("org.apache.kafka.tools.DeleteRecordsCommand");
+    assert!(
+        delete
+            .args(["--bootstrap-server", &topics.brokers, "--offset-json-file", &gone])
+            .status()
+            .expect("Java")
+            .success()
+    );
+    let refused = ask(&at("startup", 1), latest).await.expect_err("records are gone");
+    assert!(refused.contains("OFFSET_TRUNCATED"), "{refused}");
+    let lenient = format!("{}, 'properties.auto.offset.reset' = 'earliest'", at("startup", 1));
+    assert_eq!(ask(&lenient, latest).await.as_deref(), Ok("345"));
 }
