@@ -22,7 +22,6 @@ const PACE: Duration = Duration::from_millis(10);
 /// Kills one of the two TaskManagers of a job so many times, while a third one has a free slot, and prints a line.
 pub(crate) async fn measure(topics: &Topics, kills: u32) -> Result<()> {
     topics.create("numbers", PARTITIONS as i32).await;
-    topics.create("committed", 1).await;
     let sent = AtomicU64::new(0);
     let mut times = Vec::new();
     let feeding = feed(topics, &sent);
@@ -30,7 +29,10 @@ pub(crate) async fn measure(topics: &Topics, kills: u32) -> Result<()> {
         fed = feeding => fed?,
         measured = async {
             for kill in 0..kills {
-                times.push(once(topics, &sent, CHECKPOINT_INTERVAL * kill / kills).await?.as_secs_f64() * 1000.0);
+                // A cluster that is taken away leaves transactions open, which would hold up the readers of the next one.
+                let topic = format!("committed-{kill}");
+                topics.create(&topic, 1).await;
+                times.push(once(topics, &topic, &sent, CHECKPOINT_INTERVAL * kill / kills).await?.as_secs_f64() * 1000.0);
             }
             anyhow::Ok(())
         } => measured?,
@@ -56,7 +58,7 @@ async fn feed(topics: &Topics, sent: &AtomicU64) -> Result<()> {
 }
 
 /// In a fresh cluster, so that no restart waits longer because of those before; so long after a commit.
-async fn once(topics: &Topics, sent: &AtomicU64, after: Duration) -> Result<Duration> {
+async fn once(topics: &Topics, topic: &str, sent: &AtomicU64, after: Duration) -> Result<Duration> {
     let mut cluster = Cluster::start(3, 1);
     let (connector, every) = (topics.connector(), CHECKPOINT_INTERVAL.as_millis());
     let script = format!(
@@ -64,12 +66,12 @@ async fn once(topics: &Topics, sent: &AtomicU64, after: Duration) -> Result<Dura
          CREATE TABLE numbers (id BIGINT)
          WITH ({connector}, 'topic' = 'numbers', 'format' = 'json', 'scan.startup.mode' = 'latest-offset');
          CREATE TABLE copies (id BIGINT)
-         WITH ({connector}, 'topic' = 'committed', 'format' = 'json', 'sink.delivery-guarantee' = 'exactly-once');
+         WITH ({connector}, 'topic' = '{topic}', 'format' = 'json', 'sink.delivery-guarantee' = 'exactly-once');
          INSERT INTO copies SELECT id FROM numbers;"
     );
     cluster.weir_json(&["run", "-d", "-p", "2", &cluster.write("copy.sql", &script)]);
     let mut reader = Reader::new(&topics.client);
-    reader.add(TopicPartition::new("committed", 0), 0);
+    reader.add(TopicPartition::new(topic, 0), 0);
     committed_from(&mut reader, sent.load(Ordering::Relaxed)).await?;
     let shown = cluster.weir_json(&["job", "show", "copy"]);
     committed_from(&mut reader, sent.load(Ordering::Relaxed)).await?;
@@ -77,10 +79,7 @@ async fn once(topics: &Topics, sent: &AtomicU64, after: Duration) -> Result<Dura
     let killed = Instant::now();
     cluster.kill(shown["chains"][0]["subtasks"][0]["task_manager"].as_str().context("a TaskManager")?);
     committed_from(&mut reader, sent.load(Ordering::Relaxed)).await?;
-    let took = killed.elapsed();
-    // Its open transactions would hold up the readers of the next one.
-    cluster.weir_json(&["cancel", "copy"]);
-    Ok(took)
+    Ok(killed.elapsed())
 }
 
 /// Waits for a row of each partition with this number or a higher one.
