@@ -26,6 +26,7 @@ pub mod pb {
         };
     }
 
+    package!(access, "weir.access.v1");
     package!(common, "weir.common.v1");
     package!(graph, "weir.graph.v1");
     package!(control, "weir.control.v1");

@@ -134,6 +134,8 @@ impl IntoResponse for HttpError {
 pub fn status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::InvalidSql | Code::MalformedRecord => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists
         | Code::FailedPrecondition

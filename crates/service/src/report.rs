@@ -32,6 +32,8 @@ pub fn exit_code(code: Code) -> u8 {
         Code::Unrestorable => 21,
         Code::DuplicateOutput => 23,
         Code::NotLeader => 22,
+        Code::Unauthenticated => 24,
+        Code::PermissionDenied => 25,
         _ => 1,
     }
 }

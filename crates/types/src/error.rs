@@ -62,6 +62,10 @@ pub enum Code {
     Unrestorable,
     /// Output that is committed already would be written to the same place again.
     DuplicateOutput,
+    /// Nobody knows who asks: there is no login, or it is not good.
+    Unauthenticated,
+    /// Who asks is known, and may not do this.
+    PermissionDenied,
     /// The operating system refused an I/O operation.
     Io,
     /// A broken invariant of Weir's own.
@@ -70,7 +74,7 @@ pub enum Code {
 
 impl Code {
     /// Every code, in the order of the documentation.
-    pub const ALL: [Code; 23] = [
+    pub const ALL: [Code; 25] = [
         Code::InvalidArgument,
         Code::InvalidSql,
         Code::Unsupported,
@@ -92,6 +96,8 @@ impl Code {
         Code::Corrupt,
         Code::Unrestorable,
         Code::DuplicateOutput,
+        Code::Unauthenticated,
+        Code::PermissionDenied,
         Code::Io,
         Code::Internal,
     ];
@@ -120,6 +126,8 @@ impl Code {
             Code::Corrupt => "CORRUPT",
             Code::Unrestorable => "UNRESTORABLE",
             Code::DuplicateOutput => "DUPLICATE_OUTPUT",
+            Code::Unauthenticated => "UNAUTHENTICATED",
+            Code::PermissionDenied => "PERMISSION_DENIED",
             Code::Io => "IO",
             Code::Internal => "INTERNAL",
         }

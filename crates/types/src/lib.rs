@@ -1,6 +1,7 @@
 //! The vocabulary of Weir: typed ids, key ranges, stream cuts, errors, job graphs, connector descriptors, and the
 //! snapshot and quota types. No I/O, no clock, no randomness: every other crate may depend on this one.
 
+pub mod access;
 pub mod annotations;
 pub mod backoff;
 pub mod changelog;

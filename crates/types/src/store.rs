@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Secret;
 use crate::error::{Error, Result};
 use crate::ids::{Epoch, PartitionId, PinHolder, ProducerId, StoreId, TransactionId, TransactionNumber};
 use crate::stream::{Offset, StreamCut, StreamName};
@@ -16,6 +17,9 @@ pub struct StoreAddress {
     pub address: String,
     /// The store that is meant: another one that answers there has nothing to say. None: whichever answers.
     pub id: Option<StoreId>,
+    /// What the job proves itself with there; none: security is off.
+    #[serde(skip)]
+    pub token: Option<Secret>,
 }
 
 /// How the records of a stream are stored.

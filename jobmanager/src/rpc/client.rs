@@ -7,6 +7,7 @@ use futures::Stream;
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
+use weir_proto::pb::access::v1 as access;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
 use weir_service::Shutdown;
@@ -280,6 +281,42 @@ impl Client for Service {
     ) -> Result<Response<pb::ListMembersReply>, Status> {
         self.members.remove(request.into_inner()).await.map(Response::new).map_err(status)
     }
+
+    async fn who_am_i(&self, _request: Request<access::WhoAmIRequest>) -> Result<Response<access::Identity>, Status> {
+        Err(no_logins())
+    }
+
+    async fn create_token(
+        &self,
+        _request: Request<access::CreateTokenRequest>,
+    ) -> Result<Response<access::TokenReply>, Status> {
+        Err(no_logins())
+    }
+
+    async fn list_tokens(
+        &self,
+        _request: Request<access::ListTokensRequest>,
+    ) -> Result<Response<access::ListTokensReply>, Status> {
+        Err(no_logins())
+    }
+
+    async fn revoke_token(
+        &self,
+        _request: Request<access::RevokeTokenRequest>,
+    ) -> Result<Response<access::TokenReply>, Status> {
+        Err(no_logins())
+    }
+
+    async fn list_audit(
+        &self,
+        _request: Request<access::ListAuditRequest>,
+    ) -> Result<Response<access::ListAuditReply>, Status> {
+        Err(no_logins())
+    }
+}
+
+fn no_logins() -> Status {
+    status(Error::new(weir_types::Code::FailedPrecondition, "nobody logs in to this cluster"))
 }
 
 /// A listing in messages that any client takes.

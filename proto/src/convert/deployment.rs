@@ -1,5 +1,6 @@
 //! Deployments, and with them everything that the JobManager says to a TaskManager.
 
+use weir_types::access::Secret;
 use weir_types::control::ToTaskManager;
 use weir_types::deployment::{Deployment, Placement, Restore, SplitAssignment};
 use weir_types::ids::{Attempt, ChainId, JobId, StoreId, SubtaskIndex, TaskManagerId, Term};
@@ -85,7 +86,7 @@ impl From<&Deployment> for pb::Deployment {
             store_address,
             markers,
         } = deployment;
-        let StoreAddress { address, id } = store_address;
+        let StoreAddress { address, id, token } = store_address;
         Self {
             term: term.0,
             job: job.to_string(),
@@ -97,6 +98,7 @@ impl From<&Deployment> for pb::Deployment {
             checkpoint_root: checkpoint_root.clone(),
             store_address: address.clone(),
             store: id.as_ref().map(ToString::to_string),
+            store_token: token.as_ref().map(|token| token.reveal().to_owned()),
             markers: *markers,
         }
     }
@@ -117,6 +119,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             checkpoint_root,
             store_address,
             store,
+            store_token,
             markers,
         } = deployment;
         Ok(Self {
@@ -128,7 +131,11 @@ impl TryFrom<pb::Deployment> for Deployment {
             splits: all(splits)?,
             restore: restore.map(TryInto::try_into).transpose()?,
             checkpoint_root,
-            store_address: StoreAddress { address: store_address, id: store.map(StoreId::new).transpose()? },
+            store_address: StoreAddress {
+                address: store_address,
+                id: store.map(StoreId::new).transpose()?,
+                token: store_token.map(Secret::new),
+            },
             markers,
         })
     }
@@ -207,7 +214,11 @@ mod tests {
             splits: vec![SplitAssignment { uid: "u".into(), index: SubtaskIndex(0), position }],
             restore: Some(Restore { directory: "d".into(), operators: vec![operator] }),
             checkpoint_root: "r".into(),
-            store_address: StoreAddress { address: "s:1".into(), id: Some(StoreId::new("s").unwrap()) },
+            store_address: StoreAddress {
+                address: "s:1".into(),
+                id: Some(StoreId::new("s").unwrap()),
+                token: Some(Secret::new("t")),
+            },
             markers: true,
         };
         let message = ToTaskManager::Deploy(Box::new(deployment));

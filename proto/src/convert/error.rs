@@ -46,6 +46,8 @@ fn grpc_code(code: Code) -> GrpcCode {
         Code::Unavailable | Code::NotLeader => GrpcCode::Unavailable,
         Code::Cancelled => GrpcCode::Cancelled,
         Code::Corrupt | Code::Unrestorable => GrpcCode::DataLoss,
+        Code::Unauthenticated => GrpcCode::Unauthenticated,
+        Code::PermissionDenied => GrpcCode::PermissionDenied,
         _ => GrpcCode::Internal,
     }
 }
@@ -72,6 +74,8 @@ pub fn from_status(status: &Status) -> Error {
         GrpcCode::ResourceExhausted => Code::ResourceExhausted,
         GrpcCode::DeadlineExceeded => Code::Timeout,
         GrpcCode::Unimplemented => Code::Unsupported,
+        GrpcCode::Unauthenticated => Code::Unauthenticated,
+        GrpcCode::PermissionDenied => Code::PermissionDenied,
         // A broken connection surfaces as Unknown ("transport error"), Unavailable, where a call was on its way to it as Cancelled
         // ("operation was canceled"), and where a reply was under way as Internal; all are worth a retry.
         GrpcCode::Unavailable | GrpcCode::Unknown | GrpcCode::Cancelled => Code::Unavailable,

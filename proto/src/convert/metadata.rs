@@ -102,6 +102,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         Command::CutOff { snapshot, reason } => {
             Wire::CutOff(pb::CutOff { snapshot: snapshot.to_string(), reason: reason.clone() })
         }
+        Command::Access(change) => Wire::Access(change.as_ref().into()),
         Command::Declare(declare) => Wire::Declare(declare.as_ref().clone().into()),
     };
     pb::Command { version: VERSION, now_ms: now.0, command: Some(wire) }.encode_to_vec()
@@ -187,6 +188,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         Wire::CutOff(pb::CutOff { snapshot, reason }) => {
             Command::CutOff { snapshot: SnapshotId::new(snapshot)?, reason }
         }
+        Wire::Access(change) => Command::Access(Box::new(change.try_into()?)),
         Wire::Declare(declare) => Command::Declare(Box::new(declare.try_into()?)),
     };
     Ok((Millis(now_ms), command))

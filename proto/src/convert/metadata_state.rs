@@ -2,7 +2,7 @@
 
 use prost::Message;
 use weir_coordination::metadata::{
-    Answered, Clock, Declared, Evict, JobRecord, NewJob, Quotas, Requests, Reserve, SnapshotEntry, State,
+    Access, Answered, Clock, Declared, Evict, JobRecord, NewJob, Quotas, Requests, Reserve, SnapshotEntry, State,
 };
 use weir_types::ids::{Attempt, BarrierId, ClusterId, Parallelism, RequestId, SnapshotId};
 use weir_types::job::{JobChange, JobState};
@@ -20,7 +20,8 @@ use crate::pb::metadata::v1 as pb;
 
 /// The whole state.
 pub fn encode_state(state: &State) -> Vec<u8> {
-    let State { cluster, quotas, jobs, snapshots, shared, requests, retention, roots, clock, rules, declared } = state;
+    let State { cluster, quotas, jobs, snapshots, shared, requests, retention, roots, clock, rules, declared, access } =
+        state;
     let request = |(id, answered): (&RequestId, &Answered)| pb::Request {
         id: id.to_string(),
         sequence: answered.sequence,
@@ -42,6 +43,7 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         clock: Some(pb::Clock { era: clock.era, set_at_ms: clock.set_at.0, newest_ms: clock.newest.0 }),
         rules: *rules,
         declared: declared.iter().map(Into::into).collect(),
+        access: (*access != Access::default()).then(|| access.into()),
     }
     .encode_to_vec()
 }
@@ -67,6 +69,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         clock,
         rules,
         declared,
+        access,
     } = decode("state", bytes)?;
     check_version(version)?;
     let jobs: Vec<JobRecord> = all(jobs)?;
@@ -88,6 +91,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         roots: roots.into_iter().collect(),
         clock: Clock { era, set_at: Millis(set_at_ms), newest: Millis(newest_ms) },
         rules,
+        access: access.unwrap_or_default().try_into()?,
         declared: Declared::new(
             all::<_, Named>(declared)?.into_iter().map(|Named(namespace, record)| (namespace, record)),
         ),

@@ -1,5 +1,6 @@
 //! Conversions between wire and domain types, one module per message family.
 
+mod access;
 pub mod catalogue;
 mod claims;
 pub mod client;

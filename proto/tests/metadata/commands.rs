@@ -53,6 +53,42 @@ fn policy() -> impl Strategy<Value = RetentionPolicy> {
     )
 }
 
+fn access() -> impl Strategy<Value = Command> {
+    let hash = || "[a-c]".prop_map(|digit| TokenHash::try_from(digit.repeat(64)).unwrap());
+    let token = (hash(), prop::option::of(0u64..9)).prop_map(|(hash, expires_at)| {
+        let token = Token {
+            user: "ada".into(),
+            rights: vec!["viewer:*".to_owned(), "developer:shop".to_owned()].try_into().unwrap(),
+            note: "for the nightly job".into(),
+            created_at: Millis(3),
+            created_by: "admin".into(),
+            expires_at: expires_at.map(Millis),
+            revoked_at: None,
+        };
+        AccessChange::CreateToken(hash, token)
+    });
+    let record = (0u64..3, "a?", prop::sample::select(Outcome::ALL.to_vec())).prop_map(|(id, user, outcome)| {
+        let [login, from, action, namespace, target, detail] = ["l", "f", "a", "n", "t", "d"].map(str::to_owned);
+        let at = Millis(id + 7);
+        AccessChange::Record(AuditRecord {
+            id,
+            at,
+            user,
+            login,
+            from,
+            action,
+            namespace,
+            target,
+            outcome,
+            detail,
+            count: 2,
+        })
+    });
+    let key = "[a-c]".prop_map(|key| AccessChange::UseJobKey(Secret::new(key)));
+    prop_oneof![token, hash().prop_map(AccessChange::RevokeToken), key, record]
+        .prop_map(|change| Command::Access(Box::new(change)))
+}
+
 fn declare() -> impl Strategy<Value = Command> {
     let change = (prop::sample::select(ObjectKind::ALL.to_vec()), "[a-c]", "[x-z]", 0u32..3);
     let change = change.prop_map(|(kind, name, text, how)| {
@@ -120,6 +156,7 @@ fn command() -> impl Strategy<Value = Command> {
             by: "ada".into()
         }),
         declare(),
+        access(),
         Just(Command::EnforcePolicies),
         Just(Command::ClocksSetBack),
         Just(Command::UseRules { rules: 1 }),

@@ -8,12 +8,13 @@ use proptest::prelude::*;
 use prost::Message;
 use weir_coordination::checkpoint::{Contents, SubtaskShare, Trigger};
 use weir_coordination::metadata::{
-    Command, Completion, Declare, Deleter, Evict, Import, NewJob, Origin, Output, PassedOver, ReaderGroup, Reserve,
-    RestoreRecord, SourceRecord, StartAttempt, State, Taken,
+    AccessChange, Command, Completion, Declare, Deleter, Evict, Import, NewJob, Origin, Output, PassedOver,
+    ReaderGroup, Reserve, RestoreRecord, SourceRecord, StartAttempt, State, Taken,
 };
 use weir_proto::convert::metadata::{decode_command, decode_reply, encode_command, encode_reply};
 use weir_proto::convert::metadata_state::{decode_state, encode_state};
 use weir_proto::pb::metadata::v1 as pb;
+use weir_types::access::{AuditRecord, Outcome, Secret, Token, TokenHash};
 use weir_types::annotations::AnnotationChange;
 use weir_types::declared::{Declaration, DeclarationChange, ObjectKind};
 use weir_types::deployment::{Placement, SplitAssignment};

@@ -32,7 +32,7 @@ fn spec(options: &str) -> LookupJoinSpec {
 
 fn open(spec: LookupJoinSpec, store_address: &str) -> Changes {
     let io = tokio::runtime::Handle::current();
-    let store_address = StoreAddress { address: store_address.to_owned(), id: None };
+    let store_address = StoreAddress { address: store_address.to_owned(), ..StoreAddress::default() };
     let context = LookupContext { spec, io, store_address, name: "test".to_owned() };
     Connectors.lookup(context).unwrap()
 }

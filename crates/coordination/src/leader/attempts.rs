@@ -144,7 +144,11 @@ impl Core {
             splits,
             restore,
             checkpoint_root: self.config.checkpoint_root.clone(),
-            store_address: StoreAddress { address: self.config.store_address.clone(), id: record.store.clone() },
+            store_address: StoreAddress {
+                address: self.config.store_address.clone(),
+                id: record.store.clone(),
+                token: None,
+            },
             markers: true,
         };
         tracing::info!(%job, %attempt, task_managers = task_managers.len(), "deploying");

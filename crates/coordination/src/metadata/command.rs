@@ -12,7 +12,7 @@ use weir_types::snapshot::{Annotations, SnapshotKind, Verifier};
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
-use super::{Declare, Deleter, Import, PassedOver, RestoreRecord, SourceRecord};
+use super::{AccessChange, Declare, Deleter, Import, PassedOver, RestoreRecord, SourceRecord};
 use crate::checkpoint::{Contents, Trigger};
 
 /// One change of the replicated state.
@@ -190,6 +190,8 @@ pub enum Command {
     },
     /// Changes what is declared for all scripts.
     Declare(Box<Declare>),
+    /// Changes who may come in, or tells who did.
+    Access(Box<AccessChange>),
 }
 
 /// A planned job.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use weir_types::access::Rights;
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::quota::QuotaLevel;
 use weir_types::snapshot::SnapshotState;
@@ -23,17 +24,26 @@ impl State {
     /// # Errors
     /// `NOT_FOUND`, or `INVALID_ARGUMENT` if more than one is meant.
     pub fn find_job(&self, text: &str, namespace: Option<&str>) -> Result<&JobRecord> {
-        if let Some(job) = JobId::new(text).ok().and_then(|id| self.jobs.get(&id)) {
+        self.find_job_as(&Rights::ADMIN, text, namespace)
+    }
+
+    /// The same for somebody to whom other namespaces than their own do not exist.
+    ///
+    /// # Errors
+    /// As [`State::find_job`].
+    pub fn find_job_as(&self, rights: &Rights, text: &str, namespace: Option<&str>) -> Result<&JobRecord> {
+        let is_seen = |job: &&JobRecord| rights.sees(&job.namespace);
+        if let Some(job) = JobId::new(text).ok().and_then(|id| self.jobs.get(&id)).filter(is_seen) {
             return Ok(job);
         }
         let named = |job: &&JobRecord| job.name == text && namespace.is_none_or(|namespace| job.namespace == namespace);
         let (ended, mut found): (Vec<_>, Vec<_>) =
-            self.jobs.values().filter(named).partition(|job| job.state.is_terminal());
+            self.jobs.values().filter(is_seen).filter(named).partition(|job| job.state.is_terminal());
         if found.is_empty() {
             found.extend(ended.into_iter().max_by_key(|job| job.submitted_at));
         }
         if found.is_empty() {
-            found.extend(self.jobs.values().filter(|job| begins(&job.id, text)));
+            found.extend(self.jobs.values().filter(is_seen).filter(|job| begins(&job.id, text)));
         }
         match found.as_slice() {
             [] => Err(no_job(text)),
@@ -52,13 +62,22 @@ impl State {
     /// # Errors
     /// As [`State::find_job`].
     pub fn find_runs(&self, text: &str, namespace: Option<&str>) -> Result<BTreeSet<&JobId>> {
+        self.find_runs_as(&Rights::ADMIN, text, namespace)
+    }
+
+    /// The same for somebody to whom other namespaces than their own do not exist.
+    ///
+    /// # Errors
+    /// As [`State::find_job`].
+    pub fn find_runs_as(&self, rights: &Rights, text: &str, namespace: Option<&str>) -> Result<BTreeSet<&JobId>> {
         let jobs = self.jobs.values().map(|job| (&job.id, &job.name, &job.namespace));
         // A savepoint of another cluster bears the name of a job that was never here.
         let all = jobs.chain(self.snapshots.values().map(|entry| (&entry.job, &entry.job_name, &entry.namespace)));
+        let all = all.filter(|(.., of)| rights.sees(of));
         let named = all.filter(|(_, name, of)| *name == text && namespace.is_none_or(|namespace| *of == namespace));
         let runs: BTreeSet<&JobId> = named.map(|(job, ..)| job).collect();
         if runs.is_empty() || JobId::new(text).is_ok_and(|id| self.jobs.contains_key(&id)) {
-            return Ok(BTreeSet::from([&self.find_job(text, namespace)?.id]));
+            return Ok(BTreeSet::from([&self.find_job_as(rights, text, namespace)?.id]));
         }
         Ok(runs)
     }
@@ -71,25 +90,34 @@ impl State {
     /// # Errors
     /// `INVALID_ARGUMENT` for what can be none of these, or if more than one snapshot is meant; `NOT_FOUND`.
     pub fn find_snapshot(&self, text: &str, namespace: Option<&str>) -> Result<&SnapshotEntry> {
+        self.find_snapshot_as(&Rights::ADMIN, text, namespace)
+    }
+
+    /// The same for somebody to whom other namespaces than their own do not exist.
+    ///
+    /// # Errors
+    /// As [`State::find_snapshot`].
+    pub fn find_snapshot_as(&self, rights: &Rights, text: &str, namespace: Option<&str>) -> Result<&SnapshotEntry> {
+        let is_seen = |entry: &&SnapshotEntry| rights.sees(&entry.namespace);
         if text.split('/').any(|part| part == "..") || text.chars().any(char::is_control) {
             return Err(Error::invalid(format!("{text:?} is not a snapshot's id, name or directory"))
                 .with_hint("Paths must be absolute, without `..`."));
         }
-        if let Some(entry) = SnapshotId::new(text).ok().and_then(|id| self.snapshots.get(&id)) {
+        if let Some(entry) = SnapshotId::new(text).ok().and_then(|id| self.snapshots.get(&id)).filter(is_seen) {
             return Ok(entry);
         }
         if text.contains('/') {
-            return self.snapshot_in(text);
+            return self.snapshot_in(rights, text);
         }
         let named = |entry: &&SnapshotEntry| {
             entry.annotations.name.as_deref() == Some(text) && namespace.is_none_or(|of| entry.namespace == of)
         };
-        let mut found: Vec<_> = self.snapshots.values().filter(named).collect();
+        let mut found: Vec<_> = self.snapshots.values().filter(is_seen).filter(named).collect();
         if found.iter().any(|entry| entry.state != SnapshotState::Failed) {
             found.retain(|entry| entry.state != SnapshotState::Failed);
         }
         if found.is_empty() {
-            found = self.snapshots.values().filter(|entry| tells_job(&entry.id, text)).collect();
+            found = self.snapshots.values().filter(is_seen).filter(|entry| tells_job(&entry.id, text)).collect();
         }
         match found.as_slice() {
             [entry] => Ok(entry),
@@ -100,11 +128,14 @@ impl State {
     }
 
     /// The snapshot in a directory; a failed attempt may have been aimed at the same place before.
-    fn snapshot_in(&self, text: &str) -> Result<&SnapshotEntry> {
+    fn snapshot_in(&self, rights: &Rights, text: &str) -> Result<&SnapshotEntry> {
         // Older builds have kept URLs as they were given.
         let path = |place| location::path(place).unwrap_or(place);
         let directory = path(text).trim_end_matches('/');
-        let found = self.snapshots.values().filter(|entry| path(&entry.directory) == directory);
+        let found = self
+            .snapshots
+            .values()
+            .filter(|entry| path(&entry.directory) == directory && rights.sees(&entry.namespace));
         let found = found.max_by_key(|entry| (entry.state != SnapshotState::Failed, entry.barrier));
         found.ok_or_else(|| {
             Error::not_found(format!("no snapshot of the catalogue lies in {text:?}"))

@@ -5,6 +5,7 @@
 //! Invariants: a reservation ends once, as complete or as aborted; a completed snapshot is deleted only after an entry
 //! has marked it; what a job would restart from, or a restore still needs, is never marked.
 
+mod access;
 mod admission;
 mod annotations;
 mod catalogue;
@@ -40,6 +41,7 @@ use weir_types::restore::ClaimMode;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
+pub use access::{Access, AccessChange, Audit};
 pub use admission::Quotas;
 pub use catalogue::Catalogue;
 pub use claims::Claim;
@@ -93,6 +95,8 @@ pub struct State {
     pub rules: u32,
     /// What is declared for all scripts.
     pub declared: Declared,
+    /// Tokens, and the audit.
+    pub access: Access,
 }
 
 impl State {
@@ -176,6 +180,7 @@ impl State {
             Command::EnforcePolicies => self.enforce_policies(now),
             Command::Verified { snapshot, by, findings, damage } => self.verified(now, &snapshot, by, findings, damage),
             Command::CutOff { snapshot, reason } => self.cut_off(&snapshot, reason),
+            Command::Access(change) => self.access.change(now, *change).map(|()| Applied::default()),
             Command::Declare(declare) => {
                 let request = declare.request.clone();
                 self.once(request, |state| state.declare(now, *declare))

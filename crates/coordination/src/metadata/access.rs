@@ -1,0 +1,197 @@
+//! Tokens, by their hashes, and the audit.
+//!
+//! Invariant: all of it is bounded, and each part by itself: what is refused never pushes out what was done, and strangers never
+//! push out what is known of users.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use weir_types::access::{AuditRecord, Outcome, Secret, Token, TokenHash};
+use weir_types::quota::check_owner;
+use weir_types::time::Millis;
+use weir_types::{Code, Error, Result};
+
+/// Tokens that are kept; those that are good no more make room.
+const TOKENS_MAX: usize = 4096;
+
+/// Records that are kept of what was let in, of users that were refused, and of strangers.
+const RECORDS_MAX: [usize; 3] = [4096, 1024, 256];
+
+/// Changes who may come in, or tells who did.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AccessChange {
+    /// A new token. One that is known already stays as it is, so that a retry never brings back one that was revoked.
+    CreateToken(TokenHash, Token),
+    /// A token is refused from now on.
+    RevokeToken(TokenHash),
+    /// What the tokens of jobs are made from, unless there is such a key.
+    UseJobKey(Secret),
+    /// A record that is new, or one that takes the place of its beginning.
+    Record(AuditRecord),
+}
+
+/// Who may come in, and who did.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Access {
+    /// People's tokens.
+    pub tokens: BTreeMap<TokenHash, Token>,
+    /// What the tokens of jobs are made from: every leader gives a job the same one.
+    pub job_key: Option<Secret>,
+    /// The newest records.
+    pub audit: Audit,
+}
+
+impl Access {
+    pub(super) fn change(&mut self, now: Millis, change: AccessChange) -> Result<()> {
+        match change {
+            AccessChange::CreateToken(hash, token) => return self.create(now, hash, token),
+            AccessChange::RevokeToken(hash) => {
+                let token = self.tokens.get_mut(&hash).ok_or_else(|| no_token(hash.id()))?;
+                token.revoked_at.get_or_insert(now);
+            }
+            AccessChange::UseJobKey(key) => drop(self.job_key.get_or_insert(key)),
+            AccessChange::Record(record) => self.audit.note(record),
+        }
+        Ok(())
+    }
+
+    /// The token that people call so.
+    ///
+    /// # Errors
+    /// `NOT_FOUND`.
+    pub fn find_token(&self, id: &str) -> Result<(&TokenHash, &Token)> {
+        self.tokens.iter().find(|(hash, _)| hash.id() == id).ok_or_else(|| no_token(id))
+    }
+
+    fn create(&mut self, now: Millis, hash: TokenHash, token: Token) -> Result<()> {
+        check_owner(&token.user)?;
+        match self.find_token(hash.id()) {
+            Ok((known, first)) if *known == hash && (&first.user, &first.rights) == (&token.user, &token.rights) => {
+                return Ok(());
+            }
+            Ok(_) => return Err(Error::new(Code::AlreadyExists, format!("token {} exists already", hash.id()))),
+            Err(_) => {}
+        }
+        if self.tokens.len() >= TOKENS_MAX {
+            let spent = self.tokens.iter().filter(|(_, token)| !token.is_good(now));
+            let oldest = spent.min_by_key(|(_, token)| token.created_at).map(|(hash, _)| hash.clone());
+            self.tokens.remove(&oldest.ok_or_else(|| {
+                Error::new(Code::ResourceExhausted, format!("the cluster has {TOKENS_MAX} tokens already"))
+                    .with_hint("Revoke those that nobody needs.")
+            })?);
+        }
+        self.tokens.insert(hash, token);
+        Ok(())
+    }
+}
+
+fn no_token(id: &str) -> Error {
+    Error::not_found(format!("there is no token {id:?}")).with_hint("`weir token list` shows their ids.")
+}
+
+/// The newest records, in the parts of [`RECORDS_MAX`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Audit([VecDeque<AuditRecord>; 3]);
+
+impl Audit {
+    /// Records as [`Audit::parts`] has shown them.
+    pub fn new(parts: [VecDeque<AuditRecord>; 3]) -> Self {
+        Self(parts)
+    }
+
+    /// What was let in, users that were refused, and strangers; each oldest first.
+    pub fn parts(&self) -> &[VecDeque<AuditRecord>; 3] {
+        &self.0
+    }
+
+    /// All records, oldest first.
+    pub fn records(&self) -> Vec<&AuditRecord> {
+        let mut records: Vec<_> = self.0.iter().flatten().collect();
+        records.sort_by_key(|record| record.at);
+        records
+    }
+
+    fn note(&mut self, record: AuditRecord) {
+        let is_its_beginning = |known: &&mut AuditRecord| known.id == record.id && known.outcome == Outcome::Begun;
+        if let Some(begun) = self.0[0].iter_mut().rev().find(is_its_beginning) {
+            *begun = record;
+            return;
+        }
+        let part = match record.outcome {
+            Outcome::Refused if record.user.is_empty() => 2,
+            Outcome::Refused => 1,
+            Outcome::Begun | Outcome::Done | Outcome::Failed => 0,
+        };
+        if self.0[part].len() >= RECORDS_MAX[part] {
+            self.0[part].pop_front();
+        }
+        self.0[part].push_back(record);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hash(number: usize) -> TokenHash {
+        format!("{number:012x}{}", "0".repeat(52)).try_into().unwrap()
+    }
+
+    fn create(access: &mut Access, number: usize) -> Result<()> {
+        let token = Token { user: "ada".to_owned(), created_at: Millis(number as u64), ..Token::default() };
+        access.change(Millis(1), AccessChange::CreateToken(hash(number), token))
+    }
+
+    fn record(id: u64, user: &str, outcome: Outcome) -> AuditRecord {
+        AuditRecord {
+            id,
+            at: Millis(id),
+            user: user.to_owned(),
+            login: String::new(),
+            from: String::new(),
+            action: "Submit".to_owned(),
+            namespace: String::new(),
+            target: String::new(),
+            outcome,
+            detail: String::new(),
+            count: 1,
+        }
+    }
+
+    #[test]
+    fn a_retry_does_not_bring_back_a_revoked_token() {
+        let mut access = Access::default();
+        create(&mut access, 1).unwrap();
+        access.change(Millis(5), AccessChange::RevokeToken(hash(1))).unwrap();
+        create(&mut access, 1).unwrap();
+        assert_eq!(access.tokens[&hash(1)].revoked_at, Some(Millis(5)));
+    }
+
+    #[test]
+    fn only_spent_tokens_make_room() {
+        let mut access = Access::default();
+        access.tokens.extend((0..TOKENS_MAX).map(|number| (hash(number), Token::default())));
+        assert_eq!(create(&mut access, TOKENS_MAX).unwrap_err().code, Code::ResourceExhausted);
+        access.change(Millis(1), AccessChange::RevokeToken(hash(7))).unwrap();
+        create(&mut access, TOKENS_MAX).unwrap();
+        assert_eq!((access.tokens.len(), access.tokens.contains_key(&hash(7))), (TOKENS_MAX, false));
+    }
+
+    #[test]
+    fn the_end_of_a_call_takes_the_place_of_its_beginning() {
+        let mut audit = Audit::default();
+        for (id, outcome) in [(1, Outcome::Begun), (2, Outcome::Begun), (1, Outcome::Done)] {
+            audit.note(record(id, "ada", outcome));
+        }
+        assert_eq!(audit.records(), [&record(1, "ada", Outcome::Done), &record(2, "ada", Outcome::Begun)]);
+    }
+
+    #[test]
+    fn a_flood_of_strangers_pushes_out_nothing_but_strangers() {
+        let mut audit = Audit::default();
+        audit.note(record(1, "ada", Outcome::Done));
+        audit.note(record(2, "bob", Outcome::Refused));
+        (3..10_000).for_each(|id| audit.note(record(id, "", Outcome::Refused)));
+        let ids: Vec<u64> = audit.records().iter().map(|record| record.id).collect();
+        assert_eq!(ids, [1, 2].into_iter().chain(10_000 - 256..10_000).collect::<Vec<_>>());
+    }
+}

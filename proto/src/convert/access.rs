@@ -1,0 +1,112 @@
+//! Tokens and the audit, as clients see them and as they are replicated.
+
+use weir_coordination::metadata::{Access, AccessChange, Audit};
+use weir_types::access::{AuditRecord, Secret, Token, TokenHash};
+use weir_types::time::Millis;
+use weir_types::{Error, Result};
+
+use super::{all, required};
+use crate::pb::access::v1 as pb;
+use crate::pb::metadata::v1 as stored;
+use crate::pb::metadata::v1::access_change::Change;
+
+impl From<(&TokenHash, &Token)> for pb::Token {
+    fn from((hash, token): (&TokenHash, &Token)) -> Self {
+        let Token { user, rights, note, created_at, created_by, expires_at, revoked_at } = token.clone();
+        Self {
+            id: hash.id().to_owned(),
+            user,
+            roles: rights.grants(),
+            note,
+            created_at_ms: created_at.0,
+            created_by,
+            expires_at_ms: expires_at.map(|at| at.0),
+            revoked_at_ms: revoked_at.map(|at| at.0),
+        }
+    }
+}
+
+fn token_to_pb((hash, token): (&TokenHash, &Token)) -> stored::Token {
+    stored::Token { hash: hash.clone().into(), token: Some((hash, token).into()) }
+}
+
+fn token_from_pb(stored::Token { hash, token }: stored::Token) -> Result<(TokenHash, Token)> {
+    let pb::Token { id: _, user, roles, note, created_at_ms, created_by, expires_at_ms, revoked_at_ms } =
+        required("token", token)?;
+    let token = Token {
+        user,
+        rights: roles.try_into()?,
+        note,
+        created_at: Millis(created_at_ms),
+        created_by,
+        expires_at: expires_at_ms.map(Millis),
+        revoked_at: revoked_at_ms.map(Millis),
+    };
+    Ok((hash.try_into()?, token))
+}
+
+impl From<&AuditRecord> for pb::AuditRecord {
+    fn from(record: &AuditRecord) -> Self {
+        let AuditRecord { id, at, user, login, from, action, namespace, target, outcome, detail, count } =
+            record.clone();
+        let outcome = outcome.as_str().to_owned();
+        Self { id, at_ms: at.0, user, login, from, action, namespace, target, outcome, detail, count }
+    }
+}
+
+impl TryFrom<pb::AuditRecord> for AuditRecord {
+    type Error = Error;
+
+    fn try_from(record: pb::AuditRecord) -> Result<Self> {
+        let pb::AuditRecord { id, at_ms, user, login, from, action, namespace, target, outcome, detail, count } =
+            record;
+        let outcome = outcome.parse()?;
+        Ok(Self { id, at: Millis(at_ms), user, login, from, action, namespace, target, outcome, detail, count })
+    }
+}
+
+impl From<&AccessChange> for stored::AccessChange {
+    fn from(change: &AccessChange) -> Self {
+        let change = match change {
+            AccessChange::CreateToken(hash, token) => Change::CreateToken(token_to_pb((hash, token))),
+            AccessChange::RevokeToken(hash) => Change::RevokeToken(hash.clone().into()),
+            AccessChange::UseJobKey(key) => Change::UseJobKey(key.reveal().to_owned()),
+            AccessChange::Record(record) => Change::Record(record.into()),
+        };
+        Self { change: Some(change) }
+    }
+}
+
+impl TryFrom<stored::AccessChange> for AccessChange {
+    type Error = Error;
+
+    fn try_from(stored::AccessChange { change }: stored::AccessChange) -> Result<Self> {
+        Ok(match required("change", change)? {
+            Change::CreateToken(token) => token_from_pb(token).map(|(hash, token)| Self::CreateToken(hash, token))?,
+            Change::RevokeToken(hash) => Self::RevokeToken(hash.try_into()?),
+            Change::UseJobKey(key) => Self::UseJobKey(Secret::new(key)),
+            Change::Record(record) => Self::Record(record.try_into()?),
+        })
+    }
+}
+
+impl From<&Access> for stored::Access {
+    fn from(Access { tokens, job_key, audit }: &Access) -> Self {
+        let [let_in, refused, strangers] = audit.parts().each_ref().map(|part| part.iter().map(Into::into).collect());
+        let job_key = job_key.as_ref().map(|key| key.reveal().to_owned());
+        Self { tokens: tokens.iter().map(token_to_pb).collect(), job_key, let_in, refused, strangers }
+    }
+}
+
+impl TryFrom<stored::Access> for Access {
+    type Error = Error;
+
+    fn try_from(access: stored::Access) -> Result<Self> {
+        let stored::Access { tokens, job_key, let_in, refused, strangers } = access;
+        Ok(Self {
+            tokens: tokens.into_iter().map(token_from_pb).collect::<Result<_>>()?,
+            job_key: job_key.map(Secret::new),
+            audit: Audit::new([all(let_in)?.into(), all(refused)?.into(), all(strangers)?.into()]),
+        })
+    }
+}
