@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tonic::transport::{Channel, Endpoint};
+use weir_net::{Channel, Credentials, Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
@@ -17,6 +17,8 @@ use crate::cluster::file::ClusterFile;
 
 /// How long a server may take to say what it is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a silent connection is tried, and how long the answer may take.
+const KEEPALIVE: Duration = Duration::from_secs(20);
 /// How long to look for a JobManager that leads, and how often.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,6 +37,21 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The JobManager's API.
 pub(crate) type JobManager = ClientClient<Channel>;
+
+/// Says whom this process trusts: the CA that is named, else that of the local cluster, if that is the one which is meant.
+///
+/// # Errors
+/// If the CA's file cannot be read.
+pub(crate) fn install(global: &Global) -> Result<()> {
+    let is_local = global.jobmanager.is_none() && global.store.is_none() && ClusterFile::path(&global.dir).exists();
+    let local = Some(ClusterFile::security(&global.dir).ca()).filter(|ca| is_local && ca.exists());
+    let credentials = match global.ca.as_ref().or(local.as_ref()) {
+        Some(ca) => Credentials::trusting(ca)?,
+        None => Credentials::NONE,
+    };
+    credentials.install();
+    Ok(())
+}
 
 /// Address of the JobManager: flag or environment, else the local cluster's, else the default.
 pub(crate) fn jobmanager_address(global: &Global) -> Result<String> {
@@ -103,17 +120,19 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
 
 /// Connects to the JobManager at `address`, if it leads. Where there are `others`, one that does not answer is passed over.
 async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+    let dial = Dial::new(Whom::JobManagers, address)
         .map_err(|_| Error::invalid(format!("{address:?} is not an address")).with_hint("Write HOST:PORT."))?
-        .connect_timeout(Duration::from_secs(5))
         // While something is awaited: its machine may have been switched off.
-        .http2_keep_alive_interval(Duration::from_secs(20))
-        .tcp_nodelay(true);
-    let channel = endpoint.connect().await.map_err(|error| {
-        Error::unavailable(format!("no JobManager answers at {address}"))
-            .with_detail(root_cause(&error))
-            .with_hint("Start a local cluster with `weir cluster start`, or name another with --jobmanager HOST:PORT.")
-    })?;
+        .keepalive(KEEPALIVE, KEEPALIVE);
+    let dial = if others { dial.timeout(PROBE_TIMEOUT) } else { dial };
+    let channel = match dial.connect().await {
+        Ok(channel) => channel,
+        Err(error) if Dial::is_distrust(&error) => return Err(error),
+        Err(error) => {
+            let hint = "Start a local cluster with `weir cluster start`, or name another with --jobmanager HOST:PORT.";
+            return Err(Error { message: format!("no JobManager answers at {address}"), ..error }.with_hint(hint));
+        }
+    };
     let mut jobmanager = ClientClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
     let greeting = tokio::time::timeout(PROBE_TIMEOUT, jobmanager.cluster_status(pb::ClusterStatusRequest {})).await;
     if others && greeting.is_err() {
@@ -273,7 +292,7 @@ async fn who_answers(address: &str) -> Option<String> {
 pub(crate) async fn http_get(address: &str, path: &str) -> Option<String> {
     let address = host_port(address);
     let exchange = async {
-        let mut stream = tokio::net::TcpStream::connect(address).await.ok()?;
+        let mut stream = weir_net::connect_plain(address).await.ok()?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut answer = Vec::new();
@@ -304,11 +323,15 @@ pub(crate) async fn store(global: &Global) -> Result<StoreClient> {
             .with_hint("Start a local cluster with `weir cluster start`, or name another with --store HOST:PORT.")
     };
     // One that has just been started answers late; where nobody listens, there is nothing to wait for.
-    let listens = tokio::time::timeout(STORE_PATIENCE, tokio::net::TcpStream::connect(host_port(&address))).await;
+    let listens = tokio::time::timeout(STORE_PATIENCE, weir_net::connect_plain(host_port(&address))).await;
     if let Ok(Err(error)) = listens {
         return Err(silent(error.to_string()));
     }
-    store.wait_ready(STORE_PATIENCE).await.map_err(|error| silent(error.detail.unwrap_or(error.message)))?;
+    store.wait_ready(STORE_PATIENCE).await.map_err(|error| {
+        let is_refusal =
+            Dial::is_distrust(&error) || matches!(error.code, Code::Unauthenticated | Code::PermissionDenied);
+        if is_refusal { error } else { silent(error.detail.unwrap_or(error.message)) }
+    })?;
     Ok(store)
 }
 
@@ -320,14 +343,6 @@ pub(crate) fn request_id() -> String {
 /// A duration flag as the API takes it.
 pub(crate) fn timeout_ms(span: Option<TimeSpan>) -> Option<u64> {
     span.map(|span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX))
-}
-
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]

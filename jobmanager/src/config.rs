@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use weir_net::Security;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
@@ -235,6 +236,8 @@ pub struct Config {
     pub snapshots: SnapshotConfig,
     /// Limits on snapshots, where none are set.
     pub quotas: QuotaConfig,
+    /// Certificates.
+    pub security: Security,
     /// The process's own log.
     pub log: LogConfig,
 }
@@ -251,6 +254,7 @@ impl Default for Config {
             scheduling: SchedulingConfig::default(),
             snapshots: SnapshotConfig::default(),
             quotas: QuotaConfig::default(),
+            security: Security::default(),
             log: LogConfig::default(),
         }
     }

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::watch;
+use weir_net::{Listener, NodeName};
 use weir_replication::{Config as RaftConfig, Node, NodeId, Role, Status};
 use weir_service::http::Readiness;
 use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
@@ -23,6 +23,10 @@ use crate::{http, rpc};
 
 /// The program as configuration and logs know it.
 pub const PROGRAM: Program = Program { name: "weir-jobmanager", env_prefix: "WEIR_JOBMANAGER_" };
+
+/// What everybody can do to a JobManager without certificates.
+pub(crate) const UNSECURED: &str =
+    "run SQL that reads and writes its cluster's files, stop every job, delete every snapshot, and join as a node";
 
 /// Threads for calls and for the leader's loop; planning and files have threads of their own.
 const WORKERS: usize = 2;
@@ -101,10 +105,11 @@ pub fn start(args: &Args) -> Result<()> {
         return Ok(());
     };
     weir_service::log::init(PROGRAM.name, &config.log)?;
+    let secured = config.security.install(&NodeName::JobManager(config.cluster.member).into(), UNSECURED)?;
     weir_service::runtime::allow_many_files();
     let ended = runtime.block_on(async {
-        let rpc = weir_service::net::bind("rpc.address", &config.rpc.address).await?;
-        let http = weir_service::net::bind("http.address", &config.http.address).await?;
+        let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;
+        let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("rpc", &rpc), ("http", &http)])?;
         Box::pin(run(rpc, http, config, shutdown)).await
     });
@@ -116,7 +121,13 @@ pub fn start(args: &Args) -> Result<()> {
 ///
 /// # Errors
 /// If the metadata cannot be opened, or the log fails.
-pub async fn run(rpc: TcpListener, http: TcpListener, config: Config, shutdown: Shutdown) -> Result<()> {
+pub async fn run(
+    rpc: impl Into<Listener>,
+    http: impl Into<Listener>,
+    config: Config,
+    shutdown: Shutdown,
+) -> Result<()> {
+    let (rpc, http): (Listener, Listener) = (rpc.into(), http.into());
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
     let rest = http::router(leader.clone());
@@ -146,7 +157,7 @@ pub async fn run(rpc: TcpListener, http: TcpListener, config: Config, shutdown: 
 }
 
 /// Starts this member of the raft group.
-fn join_group(rpc: &TcpListener, config: &Config) -> Result<(Node<Machine>, AddressBook)> {
+fn join_group(rpc: &Listener, config: &Config) -> Result<(Node<Machine>, AddressBook)> {
     let directory = config.data_dir.join("metadata");
     std::fs::create_dir_all(&directory)
         .map_err(|error| Error::io(format!("could not create {}", directory.display()), &error))?;
@@ -157,7 +168,7 @@ fn join_group(rpc: &TcpListener, config: &Config) -> Result<(Node<Machine>, Addr
         (false, true) => vec![*member],
         (false, false) => addresses.keys().copied().collect(),
     };
-    let bound = rpc.local_addr().map_err(|error| Error::io("could not look at rpc.address", &error))?;
+    let bound = rpc.address()?;
     addresses.insert(*member, config.cluster.advertise(bound)?);
     let me = match founders.len() {
         0 => Origin::Joins(*member),

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status};
+use weir_net::{Dial, Whom};
 use weir_types::event::Recollection;
 use weir_types::ids::SnapshotId;
 use weir_types::{Code, Error, Result};
 
+use crate::nodes::{Only, only};
 use crate::pb::diagnostics::v1 as pb;
 use crate::pb::diagnostics::v1::diagnostics_client::DiagnosticsClient;
 use crate::pb::diagnostics::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
@@ -23,9 +24,9 @@ pub type Recall = fn(&SnapshotId) -> Recollection;
 #[derive(Clone, Copy, Debug)]
 pub struct Witness(Recall);
 
-/// The service, for a process's gRPC server.
-pub fn server(recall: Recall) -> DiagnosticsServer<Witness> {
-    DiagnosticsServer::new(Witness(recall)).max_encoding_message_size(REPLY_BYTES_MAX)
+/// The service, for a process's gRPC server; it answers JobManagers.
+pub fn server(recall: Recall) -> Only<DiagnosticsServer<Witness>> {
+    only(Whom::JobManagers, DiagnosticsServer::new(Witness(recall)).max_encoding_message_size(REPLY_BYTES_MAX))
 }
 
 #[tonic::async_trait]
@@ -50,14 +51,10 @@ impl Diagnostics for Witness {
 /// # Errors
 /// `UNAVAILABLE` if nobody answers there, `TIMEOUT` if the answer takes too long.
 pub async fn ask(address: &str, snapshot: &SnapshotId, timeout: Duration) -> Result<Recollection> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Error::invalid(format!("{address:?} is not HOST:PORT")).with_detail(error.to_string()))?
-        .tcp_nodelay(true);
+    let dial = Dial::new(Whom::Nodes, address)?;
     let asked = async {
-        let channel = endpoint.connect().await.map_err(|error| {
-            let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            Error::unavailable(format!("nobody answers at {address}")).with_detail(cause)
-        })?;
+        let nobody = |error| Error { message: format!("nobody answers at {address}"), ..error };
+        let channel = dial.connect().await.map_err(nobody)?;
         let request = pb::SnapshotEventsRequest { snapshot: snapshot.to_string() };
         let mut client = DiagnosticsClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
         let reply = client.snapshot_events(request).await.map_err(|status| from_status(&status))?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use weir_net::Security;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_service::{Overrides, Program, ServiceArgs};
@@ -27,7 +28,7 @@ const WINDOW_MAX: ByteSize = ByteSize::mib(64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Name of this TaskManager, which no other of the cluster may have; by default it makes one up.
+    /// Name of this TaskManager, which no other of the cluster may have; by default that in its certificate, or one that it makes up.
     pub id: Option<String>,
     /// The cluster to join; by default whatever cluster the JobManager belongs to.
     pub cluster_id: Option<String>,
@@ -46,6 +47,8 @@ pub struct Config {
     pub local_copies: LocalCopiesConfig,
     /// Health and metrics.
     pub http: HttpConfig,
+    /// Certificates.
+    pub security: Security,
     /// The process's own log.
     pub log: LogConfig,
 }
@@ -62,6 +65,7 @@ impl Default for Config {
             exchange: ExchangeConfig::default(),
             local_copies: LocalCopiesConfig::default(),
             http: HttpConfig::default(),
+            security: Security::default(),
             log: LogConfig::default(),
         }
     }

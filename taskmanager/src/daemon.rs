@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
+use weir_net::{Listener, NodeName, Secured, Whom};
 use weir_service::Shutdown;
 use weir_service::http::Readiness;
 use weir_types::ids::{ClusterId, TaskManagerId};
@@ -23,6 +23,9 @@ use crate::results::WithResults;
 use crate::slots::{FILES_NICENESS, Slots};
 use crate::tasks::Tasks;
 use crate::telemetry::Telemetry;
+
+/// What everybody can do to a TaskManager without certificates.
+const UNSECURED: &str = "put rows into its jobs";
 
 /// Threads for control and network: never more, so that computing keeps the cores.
 const CONTROL_WORKERS: usize = 1;
@@ -38,9 +41,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Listeners {
     /// For other TaskManagers.
-    pub exchange: TcpListener,
+    pub exchange: Listener,
     /// For health and metrics.
-    pub http: TcpListener,
+    pub http: Listener,
 }
 
 /// Runs the process until it is asked to end.
@@ -62,11 +65,16 @@ pub fn start(args: &Args) -> Result<()> {
             "no way to a JobManager is known yet: if others are on other machines, set exchange.advertised_address, or start this one again"
         );
     }
+    let whom = config.id.clone().map_or(Whom::TaskManagers, |id| NodeName::TaskManager(id).into());
+    let secured = config.security.install(&whom, UNSECURED)?;
+    if let Some(NodeName::TaskManager(id)) = secured.as_ref().map(Secured::name) {
+        config.id = Some(id.clone());
+    }
     weir_service::runtime::allow_many_files();
     let files = files_runtime()?;
     let result = control.block_on(async {
-        let exchange = weir_service::net::bind("exchange.address", &config.exchange.address).await?;
-        let http = weir_service::net::bind("http.address", &config.http.address).await?;
+        let exchange = Listener::bind("exchange.address", &config.exchange.address, secured.as_ref()).await?;
+        let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("exchange", &exchange), ("http", &http)])?;
         let listeners = Listeners { exchange, http };
         run(listeners, config, Arc::new(Connectors), files.handle().clone(), shutdown).await
@@ -116,17 +124,14 @@ pub async fn run(
     files: Handle,
     shutdown: Shutdown,
 ) -> Result<()> {
-    let local = |listener: &TcpListener| {
-        listener.local_addr().map_err(|error| Error::io("could not read a listener's own address", &error))
-    };
     let id = match &config.id {
         Some(id) => TaskManagerId::new(id.clone())?,
         None => TaskManagerId::new(format!("tm-{:.8}", uuid::Uuid::new_v4().simple()))?,
     };
     let identity = Identity {
         id: id.clone(),
-        data_address: config.exchange.advertise(local(&listeners.exchange)?)?,
-        http_address: local(&listeners.http)?.to_string(),
+        data_address: config.exchange.advertise(listeners.exchange.address()?)?,
+        http_address: listeners.http.address()?.to_string(),
         slots: config.slots,
     };
     tracing::info!(%id, slots = config.slots, memory_budget = %config.memory_budget, "task manager started");

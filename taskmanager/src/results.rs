@@ -12,13 +12,13 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 use weir_connector_kinds::client;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Changes, LookupContext};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
+use weir_net::{Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::results::v1 as pb;
 use weir_proto::pb::results::v1::results_client::ResultsClient;
@@ -146,13 +146,11 @@ impl Sink for Results {
 
 /// Brings rows to the JobManager until there are no more.
 async fn deliver(jobmanager: String, deliveries: mpsc::Receiver<pb::Delivery>) -> Result<()> {
-    let unreachable = |why: String| {
-        Error::unavailable(format!("could not bring the query's rows to the JobManager at {jobmanager}"))
-            .with_detail(why)
+    let unreachable = |error| Error {
+        message: format!("could not bring the query's rows to the JobManager at {jobmanager}"),
+        ..error
     };
-    let endpoint =
-        Endpoint::from_shared(format!("http://{jobmanager}")).map_err(|error| unreachable(error.to_string()))?;
-    let channel = endpoint.tcp_nodelay(true).connect().await.map_err(|error| unreachable(error.to_string()))?;
+    let channel = Dial::new(Whom::JobManagers, &jobmanager)?.connect().await.map_err(unreachable)?;
     let delivered = ResultsClient::new(channel).deliver(ReceiverStream::new(deliveries)).await;
     delivered.map(drop).map_err(|status| from_status(&status))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use weir_net::{Channel, Dial, Whom};
 use weir_proto::convert::control::parts::{Incoming, PART_BYTES, cut};
 use weir_proto::pb::client::v1::ClusterStatusRequest;
 use weir_proto::pb::client::v1::client_client::ClientClient;
@@ -59,7 +59,7 @@ pub(crate) async fn open(addresses: Vec<String>, registration: Registration, pat
 
 async fn find_leader(addresses: Vec<String>, timeout: Duration) -> Result<(String, Channel)> {
     let ask = |address: String| async move {
-        let leads = tokio::time::timeout(timeout, leads(&address)).await;
+        let leads = tokio::time::timeout(timeout, leads(&address, timeout)).await;
         let transport = leads.unwrap_or_else(|_| Err(late(&address, timeout)))?;
         Ok::<_, Error>((address, transport))
     };
@@ -79,24 +79,17 @@ async fn find_leader(addresses: Vec<String>, timeout: Duration) -> Result<(Strin
 }
 
 /// Connects to a JobManager that leads.
-async fn leads(address: &str) -> Result<Channel> {
-    let unreachable = |why: String| {
-        Error::unavailable(format!("could not reach the JobManager at {address}"))
-            .with_detail(why)
-            .with_hint("Check that weir-jobmanager runs there; this TaskManager goes on trying.")
-    };
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| Error::invalid(format!("{address:?} is not HOST:PORT")).with_detail(error.to_string()))?
-        .tcp_nodelay(true);
-    let transport = endpoint.connect().await.map_err(|error| {
-        let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-        unreachable(cause)
-    })?;
+async fn leads(address: &str, timeout: Duration) -> Result<Channel> {
+    let unreachable = |error| Error { message: format!("could not reach the JobManager at {address}"), ..error };
+    let transport = Dial::new(Whom::JobManagers, address)?.timeout(timeout).connect().await.map_err(unreachable)?;
     match ClientClient::new(transport.clone()).cluster_status(ClusterStatusRequest {}).await {
         Ok(_) => Ok(transport),
         Err(status) => match weir_proto::from_status(&status) {
             error if error.code == Code::NotLeader => Err(error),
-            error if error.code == Code::Unavailable => Err(unreachable(error.message)),
+            error if error.code == Code::Unavailable => {
+                let hint = "Check that weir-jobmanager runs there; this TaskManager goes on trying.";
+                Err(unreachable(error.clone().with_detail(error.message).with_hint(hint)))
+            }
             // Whatever else is wrong there, it says so to the registration.
             _ => Ok(transport),
         },

@@ -47,7 +47,7 @@ impl Node {
 
     async fn with(name: &'static str, jobmanager: &FakeJobManager, connectors: Arc<dyn ConnectorFactory>) -> Self {
         let listen = || TcpListener::bind("127.0.0.1:0");
-        let listeners = Listeners { exchange: listen().await.unwrap(), http: listen().await.unwrap() };
+        let listeners = Listeners { exchange: listen().await.unwrap().into(), http: listen().await.unwrap().into() };
         let mut config = Config { id: Some(name.to_owned()), ..Config::default() };
         config.jobmanager.addresses = vec![jobmanager.address.clone()];
         config.jobmanager.retry_delay = TimeSpan::ms(1);

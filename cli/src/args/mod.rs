@@ -41,6 +41,9 @@ pub(crate) struct Global {
     /// Where its streams are: the address of the stream store; default: the local cluster's in --dir, else 127.0.0.1:6124
     #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_STORE", value_name = "HOST:PORT")]
     pub store: Option<String>,
+    /// Speak TLS, with the nodes of the CA in this file; default: the local cluster's in --dir, if that is meant
+    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_CA", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub ca: Option<PathBuf>,
     /// Directory of a cluster on this machine, with its data and logs
     #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_DIR", default_value = "weir-cluster", value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: PathBuf,

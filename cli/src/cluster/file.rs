@@ -4,6 +4,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use weir_net::authority::Layout;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::process::ProcessId;
@@ -36,6 +37,11 @@ impl ClusterFile {
     /// Where the file lies.
     pub(crate) fn path(dir: &Path) -> PathBuf {
         dir.join("cluster.json")
+    }
+
+    /// Where the cluster of `dir` has its CA, certificates and admin's token.
+    pub(crate) fn security(dir: &Path) -> Layout {
+        Layout(dir.join("security"))
     }
 
     /// Locks `dir` for whoever starts a cluster there: until this is dropped, nobody else writes or removes its file.

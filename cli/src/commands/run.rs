@@ -345,8 +345,14 @@ mod tests {
         let jobmanager = Deposed::default();
         let server = tonic::transport::Server::builder().add_service(jobmanager.clone());
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
-        let global =
-            Global { jobmanager: Some(address), store: None, dir: "nowhere".into(), config: None, json: false };
+        let global = Global {
+            jobmanager: Some(address),
+            store: None,
+            ca: None,
+            dir: "nowhere".into(),
+            config: None,
+            json: false,
+        };
         assert_eq!(follow(&global, "clicks", true, |_| false).await.unwrap_err().code, Code::NotFound);
         assert!(jobmanager.0.load(Ordering::Relaxed));
     }

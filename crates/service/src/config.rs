@@ -5,7 +5,6 @@
 
 use std::ffi::OsString;
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
@@ -64,11 +63,10 @@ impl ServiceArgs {
     ///
     /// # Errors
     /// `IO` if the file cannot be written.
-    pub fn announce(&self, listeners: &[(&str, &tokio::net::TcpListener)]) -> Result<()> {
+    pub fn announce(&self, listeners: &[(&str, &weir_net::Listener)]) -> Result<()> {
         let mut addresses = Vec::with_capacity(listeners.len());
         for (name, listener) in listeners {
-            let address: SocketAddr =
-                listener.local_addr().map_err(|error| Error::io("could not read a listener's own address", &error))?;
+            let address = listener.address()?;
             tracing::info!(listener = name, %address, "listening");
             addresses.push(((*name).to_owned(), address));
         }

@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::json;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
+use weir_net::Listener;
 use weir_types::{Code, Error, Result};
 
 use crate::metrics::Metrics;
@@ -65,31 +65,26 @@ struct Common {
 /// Serves the common routes and the binary's `own` until shutdown is requested, then lets open requests finish.
 ///
 /// # Errors
-/// `IO` if the listener fails, `INTERNAL` if metrics cannot be recorded.
-pub async fn serve(listener: TcpListener, own: Router, readiness: Readiness, shutdown: Shutdown) -> Result<()> {
+/// `INTERNAL` if metrics cannot be recorded.
+pub async fn serve(listener: impl Into<Listener>, own: Router, readiness: Readiness, shutdown: Shutdown) -> Result<()> {
     let metrics = Metrics::install()?;
     let app = router(own, metrics.clone(), readiness);
-    let requested = shutdown.clone();
-    let server = axum::serve(listener, app).with_graceful_shutdown(async move { requested.requested().await });
+    let listener = listener.into();
+    metrics::gauge!("weir_secured").set(f64::from(listener.is_secured()));
+    let server = weir_net::http::serve(listener, app, shutdown.token().clone());
     let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
-    let server = std::future::IntoFuture::into_future(server);
     tokio::pin!(server);
     loop {
         tokio::select! {
-            served = &mut server => {
-                return served.map_err(|error| Error::io("the HTTP server failed", &error));
-            }
+            () = &mut server => return Ok(()),
             () = shutdown.requested() => break,
             _ = upkeep.tick() => metrics.upkeep(),
         }
     }
-    match tokio::time::timeout(DRAIN_TIMEOUT, server).await {
-        Ok(served) => served.map_err(|error| Error::io("the HTTP server failed", &error)),
-        Err(_) => {
-            tracing::debug!("open http requests were cut off");
-            Ok(())
-        }
+    if tokio::time::timeout(DRAIN_TIMEOUT, server).await.is_err() {
+        tracing::debug!("open http requests were cut off");
     }
+    Ok(())
 }
 
 fn router(own: Router, metrics: Metrics, readiness: Readiness) -> Router {

@@ -1,4 +1,4 @@
-//! What every Weir binary needs around its own work: configuration, logs, shutdown, listening, health and metrics, and
+//! What every Weir binary needs around its own work: configuration, logs, shutdown, address files, health and metrics, and
 //! errors on stderr. Nothing in here knows what the process is for.
 //!
 //! A `main.rs` has the same few steps everywhere:
@@ -15,8 +15,9 @@
 //!         return Ok(()); // --print-config
 //!     };
 //!     log::init(PROGRAM.name, &config.log)?;
+//!     let secured = config.security.install(&Whom::STORE, UNSECURED)?;
 //!     runtime.block_on(async {
-//!         let rpc = net::bind("rpc.address", &config.rpc.address).await?;
+//!         let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;
 //!         args.service.announce(&[("rpc", &rpc)])?;
 //!         run(rpc, config, shutdown).await
 //!     })

@@ -11,7 +11,7 @@ use tonic::Streaming;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
+use weir_net::{Channel, Credentials, Dial, Whom};
 use weir_proto::convert::store::{cut_to_pb, format_to_pb, list_from_pb};
 use weir_proto::list::List;
 use weir_proto::pb::store::v1 as pb;
@@ -30,7 +30,6 @@ use crate::wire::{
     CLUSTER_HEADER, CONNECTION_WINDOW_BYTES, MAX_MESSAGE_BYTES, STORE_HEADER, STREAM_WINDOW_BYTES, TERM_HEADER,
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Short calls are answered within this time or fail with `TIMEOUT`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// No stream can have this scope: all that is asked for is an answer.
@@ -39,7 +38,7 @@ const NO_SCOPE: &str = ".ready";
 /// A connection to a store, made when it is first used.
 #[derive(Clone, Debug)]
 pub struct StoreClient {
-    endpoint: Endpoint,
+    dial: Dial,
     pub(crate) channel: Channel,
     pub(crate) authority: Authority,
 }
@@ -68,21 +67,19 @@ impl StoreClient {
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
     pub fn connect(address: &str) -> Result<Self> {
-        let uri = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let endpoint = Endpoint::from_shared(uri)
-            .map_err(|error| {
-                Error::invalid(format!("{address:?} is not an address of a store"))
-                    .with_detail(error.to_string())
-                    .with_hint("Use host:port.")
-            })?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(Duration::from_secs(10))
-            .keep_alive_timeout(Duration::from_secs(20))
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        let channel = endpoint.connect_lazy();
-        Ok(Self { endpoint, channel, authority: Authority::default() })
+        Self::connect_as(address, Credentials::own())
+    }
+
+    /// The same with other credentials than those of this process.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the address is malformed.
+    pub fn connect_as(address: &str, credentials: Credentials) -> Result<Self> {
+        let dial = Dial::new(Whom::STORE, address)?
+            .credentials(credentials)
+            .keepalive(Duration::from_secs(10), Duration::from_secs(20))
+            .windows(STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES);
+        Ok(Self { channel: dial.lazy(), dial, authority: Authority::default() })
     }
 
     /// A client for the streams of a job: see [`StoreClient::connect`] and [`StoreClient::only`].
@@ -125,7 +122,7 @@ impl StoreClient {
 
     /// A client with a connection of its own, so that bulk data on one does not hold up the other.
     pub(crate) fn separate(&self) -> Self {
-        Self { channel: self.endpoint.connect_lazy(), ..self.clone() }
+        Self { channel: self.dial.lazy(), ..self.clone() }
     }
 
     pub(crate) fn streams(&self) -> StreamsClient<Calls> {

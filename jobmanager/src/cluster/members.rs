@@ -17,8 +17,9 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Endpoint;
 use tonic::{Request, Response, Status, Streaming};
+use weir_net::{Dial, NodeName, Peer, Whom};
+use weir_proto::nodes::{Only, only};
 use weir_proto::pb::client::v1 as client;
 use weir_proto::pb::members::v1 as pb;
 use weir_proto::pb::members::v1::member_message::Message;
@@ -174,13 +175,8 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
     known.mark_changed();
     let address = book.address(to).ok_or_else(|| Error::unavailable("its address is not known"))?;
     let broken = |why: String| Error::unavailable(format!("lost member {to} at {address}")).with_detail(why);
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| broken(error.to_string()))?;
-    let endpoint = endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
-    let transport = endpoint.connect().await.map_err(|error| broken(error.to_string()))?;
+    let dial = Dial::new(NodeName::JobManager(to.get()), &address)?;
+    let transport = dial.timeout(CONNECT_TIMEOUT).keepalive(KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT).connect().await?;
     let mut client = MembersClient::new(transport).max_encoding_message_size(MESSAGE_BYTES_MAX);
     let (outbox, outgoing) = mpsc::channel(1);
     let say = |message| pb::MemberMessage { message: Some(message) };
@@ -243,8 +239,8 @@ impl Service {
     }
 
     /// The gRPC service that the other members call.
-    pub(crate) fn server(&self) -> MembersServer<Self> {
-        MembersServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    pub(crate) fn server(&self) -> Only<MembersServer<Self>> {
+        only(Whom::JobManagers, MembersServer::new(self.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// All members.
@@ -272,7 +268,7 @@ impl Service {
     pub(crate) async fn add(&self, request: client::AddMemberRequest) -> Result<client::ListMembersReply> {
         let client::AddMemberRequest { id, address } = request;
         let member = member_id(id)?;
-        if address.is_empty() || Endpoint::from_shared(format!("http://{address}")).is_err() {
+        if address.is_empty() || address.contains('/') || Dial::new(Whom::JobManagers, &address).is_err() {
             return Err(Error::invalid(format!("{address:?} is not an address")).with_hint("Write HOST:PORT."));
         }
         self.node.barrier().await.map_err(|error| self.error(error))?;
@@ -333,10 +329,14 @@ impl Members for Service {
         &self,
         request: Request<Streaming<pb::MemberMessage>>,
     ) -> Result<Response<pb::ExchangeReply>, Status> {
+        let peer = Peer::of(request.extensions()).map_err(|error| to_status(&error))?.clone();
         let mut inbound = request.into_inner();
         let mut heeded = false;
         while let Some(pb::MemberMessage { message }) = inbound.message().await? {
             let Some(message) = message else { continue };
+            if let Message::Addresses(said) = &message {
+                peer.require(&NodeName::JobManager(said.from).into()).map_err(|error| to_status(&error))?;
+            }
             if let Some(message) = self.hear(message, &mut heeded).map_err(|error| to_status(&error))? {
                 self.node.step(message);
             }
@@ -348,7 +348,7 @@ impl Members for Service {
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
-    use tokio_stream::wrappers::TcpListenerStream;
+    use weir_net::grpc;
     use weir_replication::{Alone, Config};
 
     use super::*;
@@ -375,8 +375,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (heard, hears) = mpsc::channel(8);
-        let server = tonic::transport::Server::builder().add_service(MembersServer::new(Listening(heard)));
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let server = grpc::server().add_service(MembersServer::new(Listening(heard)));
+        tokio::spawn(server.serve_with_incoming(grpc::incoming(listener)));
         (address, hears)
     }
 
@@ -449,8 +449,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let service = Service::new(node.clone(), book.clone(), Readiness::new()).server();
-        let server = tonic::transport::Server::builder().add_service(service);
-        tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        let server = grpc::server().add_service(service);
+        tokio::spawn(server.serve_with_incoming(grpc::incoming(listener)));
 
         let founder = streams(first.path(), &address, Some(Origin::Founds(1)));
         book.founders.known().wait_for(|known| known.contains_key(&1)).await.unwrap();

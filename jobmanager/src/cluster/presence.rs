@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -18,7 +18,7 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(200);
 pub(crate) async fn until_gone(address: &str, from: Option<IpAddr>) {
     loop {
         let found: Vec<SocketAddr> = lookup_host(address).await.map(Iterator::collect).unwrap_or_default();
-        match TcpStream::connect(&*found).await {
+        match weir_net::connect_plain(&*found).await {
             Err(error) if error.kind() == ErrorKind::ConnectionRefused && speaks_for(&found, from) => return,
             Err(_) => tokio::time::sleep(UNREACHABLE_PAUSE).await,
             Ok(mut listening) => {

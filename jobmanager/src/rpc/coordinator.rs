@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use weir_coordination::leader::{Event as Decide, SessionId};
+use weir_net::{NodeName, Peer};
 use weir_proto::convert::control::parts::{Incoming, cut};
 use weir_proto::pb::control::v1 as pb;
 use weir_proto::pb::control::v1::coordinator_server::Coordinator;
@@ -41,7 +42,8 @@ impl Coordinator for Service {
     type SessionStream = Outbound;
 
     async fn session(&self, request: Request<Streaming<pb::TaskManagerMessage>>) -> Result<Response<Outbound>, Status> {
-        let from = request.remote_addr().map(|address| address.ip());
+        let peer = Peer::of(request.extensions()).map_err(status)?.clone();
+        let from = Some(peer.address.ip());
         let mut inbound = Incoming::new(request.into_inner());
         let first = tokio::time::timeout(REGISTER_TIMEOUT, inbound.message()).await;
         let first = first.map_err(|_| status(Error::new(Code::Timeout, "no registration came")))??;
@@ -50,6 +52,7 @@ impl Coordinator for Service {
             return Err(status(Error::invalid("a session must begin with a registration")));
         };
         let task_manager = registration.task_manager.clone();
+        peer.require(&NodeName::TaskManager(task_manager.to_string()).into()).map_err(status)?;
         let (outbound, messages) = mpsc::channel(SESSION_QUEUE_MAX);
         // What this session says goes to the leader that accepts it, and to no later one.
         let events = self.leader.events().await.map_err(status)?;

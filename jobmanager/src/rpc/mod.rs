@@ -7,16 +7,15 @@ mod statements;
 
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
-use tonic::transport::Server;
+use weir_net::{Listener, Whom, grpc};
+use weir_proto::nodes::only;
 use weir_proto::pb::client::v1::client_server::ClientServer;
 use weir_proto::pb::control::v1::coordinator_server::CoordinatorServer;
 use weir_proto::pb::results::v1::results_server::ResultsServer;
 use weir_proto::to_status;
 use weir_service::Shutdown;
-use weir_service::net::connections;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::members;
@@ -36,7 +35,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Serves clients, TaskManagers and other JobManagers until shutdown is requested.
 pub(crate) async fn serve(
-    listener: TcpListener,
+    listener: Listener,
     handle: LeaderHandle,
     planner: Planner,
     members: members::Service,
@@ -53,14 +52,14 @@ pub(crate) async fn serve(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let requested = shutdown.clone();
-    let server = Server::builder()
+    let server = grpc::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .add_service(clients)
-        .add_service(task_managers)
-        .add_service(ResultsServer::new(results).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(only(Whom::TaskManagers, task_managers))
+        .add_service(only(Whom::TaskManagers, ResultsServer::new(results).max_decoding_message_size(MESSAGE_BYTES_MAX)))
         .add_service(members.server())
         .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
-        .serve_with_incoming_shutdown(connections(listener), async move { requested.requested().await });
+        .serve_with_incoming_shutdown(grpc::incoming(listener), async move { requested.requested().await });
     let drained = async {
         shutdown.requested().await;
         tokio::time::sleep(DRAIN_TIMEOUT).await;

@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use tokio::runtime::Handle;
 use tonic::Status;
-use tonic::transport::Endpoint;
 use weir_coordination::metadata::{Declare, JobRecord};
+use weir_net::{Dial, Whom};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
@@ -270,6 +270,6 @@ async fn cancel(leader: LeaderHandle, job: String) {
 }
 
 async fn cancel_at(leader: &str, request: pb::JobRequest) -> Option<()> {
-    let endpoint = Endpoint::from_shared(format!("http://{leader}")).ok()?.connect_timeout(CANCEL_INTERVAL);
-    ClientClient::new(endpoint.connect().await.ok()?).cancel_job(request).await.ok().map(drop)
+    let dial = Dial::new(Whom::JobManagers, leader).ok()?.timeout(CANCEL_INTERVAL);
+    ClientClient::new(dial.connect().await.ok()?).cancel_job(request).await.ok().map(drop)
 }

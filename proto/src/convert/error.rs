@@ -66,6 +66,11 @@ pub fn from_status(status: &Status) -> Error {
     {
         return error.into();
     }
+    // A call that found no connection has the error of its dial among its causes.
+    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    if let Some(error) = causes.find_map(|cause| cause.downcast_ref::<Error>()) {
+        return error.clone();
+    }
     let code = match status.code() {
         GrpcCode::InvalidArgument => Code::InvalidArgument,
         GrpcCode::NotFound => Code::NotFound,

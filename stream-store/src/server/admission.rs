@@ -11,6 +11,7 @@ use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::server::NamedService;
+use weir_net::{Peer, Whom};
 use weir_proto::to_status;
 use weir_store_client::wire::{CLUSTER_HEADER, STORE_HEADER, TERM_HEADER};
 use weir_types::ids::{ClusterId, Term};
@@ -66,7 +67,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let leader = match self.check_meant(&request).and_then(|()| leader(request.headers())) {
+        let leader = match self.check_meant(&request).and_then(|()| proved_leader(&request)) {
             // Whoever leads nothing is let through as it always was.
             Ok(None) => return Box::pin(self.inner.call(request)),
             Ok(Some(leader)) => leader,
@@ -92,6 +93,13 @@ where
             }
         })
     }
+}
+
+/// The leader of a call, which must be a JobManager: whoever else named a higher term would lock the real leader out.
+fn proved_leader(call: &Request<Body>) -> Result<Option<(ClusterId, Term)>> {
+    let Some(leader) = leader(call.headers())? else { return Ok(None) };
+    Peer::of(call.extensions())?.require(&Whom::JobManagers)?;
+    Ok(Some(leader))
 }
 
 /// Who gives the command, if it is a leader.
@@ -157,6 +165,8 @@ mod tests {
         let mut request = Request::new(Body::empty());
         request.headers_mut().insert(CLUSTER_HEADER, "ours".parse().unwrap());
         request.headers_mut().insert(TERM_HEADER, "1".parse().unwrap());
+        let address = ([127, 0, 0, 1], 1).into();
+        request.extensions_mut().insert(Peer { address, secured: false, tls: false, node: None, os_user: None });
         let call = tokio::spawn(fenced.call(request));
         slow.begun.notified().await;
         call.abort();

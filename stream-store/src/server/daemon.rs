@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
+use weir_net::{Listener, Security, Whom};
 use weir_service::http::Readiness;
 use weir_service::log::LogConfig;
 use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
@@ -15,6 +15,9 @@ use crate::store::{Store, blocking};
 
 /// The program as configuration and logs know it.
 pub const PROGRAM: Program = Program { name: "weir-store", env_prefix: "WEIR_STORE_" };
+
+/// What everybody can do to a store without certificates.
+const UNSECURED: &str = "read, change and delete every stream";
 
 /// Threads that handle calls; file work has threads of its own.
 const WORKERS: usize = 2;
@@ -55,6 +58,8 @@ pub struct Config {
     pub rpc: RpcConfig,
     /// HTTP: health and metrics.
     pub http: HttpConfig,
+    /// Certificates.
+    pub security: Security,
     /// The process's own log.
     pub log: LogConfig,
     /// The data: where and how.
@@ -111,10 +116,11 @@ pub fn start(args: &Args) -> Result<()> {
         return Ok(());
     };
     weir_service::log::init(PROGRAM.name, &config.log)?;
+    let secured = config.security.install(&Whom::STORE, UNSECURED)?;
     weir_service::runtime::allow_many_files();
     runtime.block_on(async {
-        let rpc = weir_service::net::bind("rpc.address", &config.rpc.address).await?;
-        let http = weir_service::net::bind("http.address", &config.http.address).await?;
+        let rpc = Listener::bind("rpc.address", &config.rpc.address, secured.as_ref()).await?;
+        let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("rpc", &rpc), ("http", &http)])?;
         run(rpc, http, config, shutdown).await
     })
@@ -124,7 +130,7 @@ pub fn start(args: &Args) -> Result<()> {
 ///
 /// # Errors
 /// As [`Store::open`] and [`serve`].
-pub async fn run(rpc: TcpListener, http: TcpListener, config: Config, shutdown: Shutdown) -> Result<()> {
+pub async fn run(rpc: Listener, http: Listener, config: Config, shutdown: Shutdown) -> Result<()> {
     let readiness = Readiness::new();
     let health = weir_service::http::serve(http, Default::default(), readiness.clone(), shutdown.clone());
     let health = tokio::spawn(health);

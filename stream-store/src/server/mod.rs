@@ -13,9 +13,8 @@ mod streams;
 use std::future::Future;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
+use weir_net::{Listener, grpc};
 use weir_proto::pb::store::v1::groups_server::GroupsServer;
 use weir_proto::pb::store::v1::streams_server::StreamsServer;
 use weir_store_client::wire::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
@@ -40,7 +39,11 @@ pub(crate) struct Context {
 ///
 /// # Errors
 /// If serving failed, or if the store could not be closed cleanly.
-pub async fn serve(listener: TcpListener, store: Store, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
+pub async fn serve(
+    listener: impl Into<Listener>,
+    store: Store,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<()> {
     let stopping = CancellationToken::new();
     let context = Context { store: store.clone(), stopping: stopping.clone() };
     let groups = GroupsServer::new(groups::GroupsService(context.clone()));
@@ -48,14 +51,14 @@ pub async fn serve(listener: TcpListener, store: Store, shutdown: impl Future<Ou
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let stop = stopping.clone();
-    let server = Server::builder()
+    let server = grpc::server()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(Duration::from_secs(20)))
         .add_service(Admission::new(streams, store.clone()))
         .add_service(Admission::new(groups, store.clone()))
         .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
-        .serve_with_incoming_shutdown(weir_service::net::connections(listener), async move { stop.cancelled().await });
+        .serve_with_incoming_shutdown(grpc::incoming(listener), async move { stop.cancelled().await });
     let server = std::pin::pin!(server);
     let grace = async {
         shutdown.await;
@@ -79,7 +82,7 @@ pub async fn serve(listener: TcpListener, store: Store, shutdown: impl Future<Ou
 /// # Errors
 /// As [`Store::open`] and [`serve`].
 pub async fn run(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     config: crate::StoreConfig,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use weir_dataflow::element::Element;
 use weir_dataflow::memory::{MemoryAccount, MemoryBudget};
+use weir_net::NodeName;
 use weir_proto::pb::data::v1 as pb;
 use weir_proto::pb::data::v1::data_plane_server::DataPlane;
 use weir_types::deployment::ChannelId;
@@ -48,8 +49,10 @@ impl DataPlane for Service {
 
     async fn exchange(&self, request: Request<Streaming<pb::Frame>>) -> Result<Response<Self::ExchangeStream>, Status> {
         let (credits, frames) = mpsc::channel(CREDIT_FRAMES_MAX);
+        let caller = weir_net::Peer::of(request.extensions()).map_err(|error| weir_proto::to_status(&error))?.clone();
         let stream = PeerStream {
-            peer: request.remote_addr().map(|address| address.to_string()).unwrap_or_default(),
+            peer: caller.address.to_string(),
+            caller,
             channels: HashMap::new(),
             credits,
             registry: self.registry.clone(),
@@ -69,6 +72,7 @@ impl DataPlane for Service {
 struct PeerStream {
     /// The peer, for people: its address until it has introduced itself.
     peer: String,
+    caller: weir_net::Peer,
     channels: HashMap<u32, Receiving>,
     credits: mpsc::Sender<Result<pb::CreditFrame, Status>>,
     registry: Arc<Registry>,
@@ -179,7 +183,9 @@ impl PeerStream {
                     return Err(Error::new(Code::Unsupported, message)
                         .with_hint("Run the same version of weir-taskmanager everywhere."));
                 }
-                self.peer = format!("{} at {}", weir_types::ids::TaskManagerId::new(task_manager_id)?, self.peer);
+                let id = weir_types::ids::TaskManagerId::new(task_manager_id)?;
+                self.caller.require(&NodeName::TaskManager(id.to_string()).into())?;
+                self.peer = format!("{id} at {}", self.caller.address);
                 Ok(())
             }
             Some(Body::Open(open)) => self.open(channel, open),

@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::datatypes::SchemaRef;
-use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 use weir_dataflow::channel::{ChannelReceiver, ChannelSender};
 use weir_dataflow::memory::MemoryBudget;
+use weir_net::{Listener, Whom, grpc};
+use weir_proto::nodes::only;
 use weir_proto::pb::data::v1::data_plane_server::DataPlaneServer;
 use weir_types::deployment::ChannelId;
 use weir_types::ids::{Attempt, JobId, TaskManagerId};
@@ -130,7 +130,7 @@ impl DataPlane {
     ///
     /// # Errors
     /// `IO` if the listener fails.
-    pub async fn serve(&self, listener: TcpListener, shutdown: CancellationToken) -> Result<()> {
+    pub async fn serve(&self, listener: impl Into<Listener>, shutdown: CancellationToken) -> Result<()> {
         let service = inbound::Service {
             registry: self.registry.clone(),
             window_bytes: self.settings.window_bytes,
@@ -140,14 +140,14 @@ impl DataPlane {
             shutdown: shutdown.clone(),
         };
         let service = DataPlaneServer::new(service).max_decoding_message_size(wire::FRAME_BYTES_MAX);
-        Server::builder()
+        grpc::server()
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-            .add_service(service)
+            .add_service(only(Whom::TaskManagers, service))
             .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
-            .serve_with_incoming_shutdown(weir_service::net::connections(listener), shutdown.cancelled_owned())
+            .serve_with_incoming_shutdown(grpc::incoming(listener), shutdown.cancelled_owned())
             .await
             .map_err(|error| Error::internal("the data plane failed").with_detail(format!("{error:?}")))
     }

@@ -14,9 +14,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tonic::Streaming;
-use tonic::transport::Endpoint;
 use weir_dataflow::channel::ChannelReceiver;
 use weir_dataflow::element::Element;
+use weir_net::{Dial, NodeName};
 use weir_proto::pb::data::v1 as pb;
 use weir_proto::pb::data::v1::data_plane_client::DataPlaneClient;
 use weir_types::ids::TaskManagerId;
@@ -234,19 +234,12 @@ async fn connect(
     connect_timeout: Duration,
     frames: mpsc::Receiver<pb::Frame>,
 ) -> Result<Streaming<pb::CreditFrame>> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", peer.address))
-        .map_err(|error| lost(&peer, format!("its address is not valid: {error}")))?
-        .connect_timeout(connect_timeout)
-        .tcp_nodelay(true)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
-    let refused = |error: tonic::transport::Error| {
-        let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-        Error { message: unreachable(&peer), ..lost(&peer, cause) }
-    };
-    let transport = endpoint.connect().await.map_err(refused)?;
+    let dial = Dial::new(NodeName::TaskManager(peer.task_manager.to_string()), &peer.address)
+        .map_err(|error| lost(&peer, error.message))?
+        .timeout(connect_timeout)
+        .windows(STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES)
+        .keepalive(KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT);
+    let transport = dial.connect().await.map_err(|error| Error { message: unreachable(&peer), ..error })?;
     let mut client = DataPlaneClient::new(transport).max_decoding_message_size(CREDIT_FRAME_BYTES_MAX);
     let hello = pb::Hello { version: PROTOCOL_VERSION, task_manager_id: own_id.to_string() };
     let hello = pb::Frame { channel: 0, body: Some(pb::frame::Body::Hello(hello)) };

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 28] = [
+const MAY_LINK: [(&str, &[&str]); 29] = [
     ("weir-types", &[]),
     ("weir-durable", &[]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -20,17 +20,21 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
     ("weir-replication", &["weir-types", "weir-durable"]),
     ("weir-stored", &["weir-types"]),
     ("weir-functions", &["weir-types", "weir-stored"]),
-    ("weir-service", &["weir-types"]),
+    ("weir-net", &["weir-types"]),
+    ("weir-service", &["weir-types", "weir-net"]),
     ("weir-testkit", &["weir-types"]),
     ("weir-simulation", &[]),
-    ("weir-proto", &["weir-types", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
+    ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
     ("weir-state", &["weir-types", "weir-durable", "weir-functions"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
     ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
-    ("weir-store-client", &["weir-types", "weir-proto"]),
+    ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
     ("weir-kafka-client", &["weir-types"]),
-    ("weir-stream-store", &["weir-types", "weir-durable", "weir-proto", "weir-service", "weir-store-client"]),
+    (
+        "weir-stream-store",
+        &["weir-types", "weir-net", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
+    ),
     (
         "weir-connector-control",
         &[
@@ -59,6 +63,7 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
         "weir-jobmanager",
         &[
             "weir-types",
+            "weir-net",
             "weir-proto",
             "weir-service",
             "weir-coordination",
@@ -75,6 +80,7 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
         "weir-taskmanager",
         &[
             "weir-types",
+            "weir-net",
             "weir-proto",
             "weir-service",
             "weir-functions",
@@ -89,6 +95,7 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
         "weir-cli",
         &[
             "weir-types",
+            "weir-net",
             "weir-connector-kinds",
             "weir-proto",
             "weir-service",
@@ -104,6 +111,7 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
         "weir-benches",
         &[
             "weir-types",
+            "weir-net",
             "weir-store-client",
             "weir-proto",
             "weir-integration-tests",
@@ -124,7 +132,10 @@ const MAY_LINK: [(&str, &[&str]); 28] = [
             "weir-connectors",
         ],
     ),
-    ("weir-integration-tests", &["weir-types", "weir-proto", "weir-service", "weir-kafka-client", "weir-testkit"]),
+    (
+        "weir-integration-tests",
+        &["weir-types", "weir-net", "weir-proto", "weir-service", "weir-kafka-client", "weir-testkit"],
+    ),
     ("xtask", &[]),
 ];
 

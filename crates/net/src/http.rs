@@ -1,0 +1,57 @@
+//! Serving HTTP/1.1, within bounds.
+
+use std::time::Duration;
+
+use axum::Router;
+use futures::StreamExt;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+
+use crate::connection::Connection;
+use crate::grpc::HEADER_BYTES_MAX;
+use crate::listener::Listener;
+use crate::tls::Protocol;
+
+/// How long the head of a request may take, and a connection wait for its next one.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Serves `routes`, whose requests bear a [`Peer`](crate::Peer), until `shutdown` is cancelled and open requests are answered.
+/// Dropping this cuts them off.
+pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationToken) {
+    let mut open = JoinSet::new();
+    let mut connections = Box::pin(listener.connections(Protocol::Http));
+    loop {
+        tokio::select! {
+            () = shutdown.cancelled() => break,
+            Some(_) = open.join_next() => {}
+            Some(connection) = connections.next() => _ = open.spawn(converse(connection, routes.clone(), shutdown.clone())),
+        }
+    }
+    drop(connections);
+    while open.join_next().await.is_some() {}
+}
+
+async fn converse(connection: Connection, routes: Router, shutdown: CancellationToken) {
+    let peer = connection.peer.clone();
+    let routes = routes.map_request(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer.clone());
+        request
+    });
+    let served = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_TIMEOUT)
+        .max_buf_size(HEADER_BYTES_MAX as usize)
+        .serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes));
+    tokio::pin!(served);
+    if shutdown.run_until_cancelled(&mut served).await.is_none() {
+        served.as_mut().graceful_shutdown();
+        // How a connection ends is its client's business.
+        let _ended = served.await;
+    }
+}

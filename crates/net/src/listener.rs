@@ -1,0 +1,266 @@
+//! Listening: connections as they come, each with its [`Peer`].
+//!
+//! One port serves TLS and plaintext, told apart by the first byte: probes and local admins need no TLS, and whoever else comes
+//! without is told so by the service that it calls. Invariant: no connection waits for another's handshake.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::Stream;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tokio_rustls::TlsAcceptor;
+use weir_types::{Code, Error, Result};
+
+use crate::connection::Connection;
+use crate::holder;
+use crate::name::NodeName;
+use crate::peer::Peer;
+use crate::places::Places;
+use crate::security::Secured;
+use crate::tls::Protocol;
+
+/// How long nobody is taken in after the system had no room for a connection.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long a client may take for its handshake, and to begin to speak.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
+/// Connections of those who are neither nodes nor local admins; without certificates, of everybody.
+const CONNECTIONS_MAX: usize = 16_384;
+/// Of those, from one address or one user of this machine.
+const ORIGIN_CONNECTIONS_MAX: usize = 1024;
+/// The first byte of TLS, which is that of no HTTP.
+const HANDSHAKE: u8 = 22;
+
+/// A port that is listened on.
+#[derive(Debug)]
+pub struct Listener {
+    socket: TcpListener,
+    secured: Option<Secured>,
+    greeting_timeout: Duration,
+}
+
+/// Without certificates.
+impl From<TcpListener> for Listener {
+    fn from(socket: TcpListener) -> Self {
+        Self { socket, secured: None, greeting_timeout: GREETING_TIMEOUT }
+    }
+}
+
+impl Listener {
+    /// Listens on `address`, `host:port`, port 0 for any. `key` is the configuration key the address came from.
+    ///
+    /// # Errors
+    /// `FAILED_PRECONDITION` if the port is taken, `INVALID_ARGUMENT` for an address that is not one of this machine's.
+    pub async fn bind(key: &str, address: &str, secured: Option<&Secured>) -> Result<Self> {
+        let socket = TcpListener::bind(address).await.map_err(|error| {
+            let message = format!("could not listen on {address}");
+            let (code, hint) = match error.kind() {
+                ErrorKind::AddrInUse => (
+                    Code::FailedPrecondition,
+                    format!("Another process uses that port. Stop it, or choose another with --set {key}=HOST:PORT; port 0 takes any that is free."),
+                ),
+                ErrorKind::PermissionDenied => {
+                    (Code::FailedPrecondition, format!("Ports below 1024 need privileges; choose another with --set {key}=HOST:PORT."))
+                }
+                _ => (Code::InvalidArgument, format!("{key} must be HOST:PORT with an address of this machine.")),
+            };
+            Error::new(code, message).with_detail(error.to_string()).with_hint(hint)
+        })?;
+        Ok(Self { secured: secured.cloned(), ..socket.into() })
+    }
+
+    /// Where it listens.
+    ///
+    /// # Errors
+    /// `IO`.
+    pub fn address(&self) -> Result<SocketAddr> {
+        self.socket.local_addr().map_err(|error| Error::io("could not read a listener's own address", &error))
+    }
+
+    /// Whether it has certificates.
+    pub fn is_secured(&self) -> bool {
+        self.secured.is_some()
+    }
+
+    /// Connections as they come. It never fails: while too many files are open, say, who connects waits.
+    pub(crate) fn connections(self, protocol: Protocol) -> impl Stream<Item = Connection> + Send {
+        let Self { socket, secured, greeting_timeout } = self;
+        // Where nodes cannot be told from others, a machine with many slots must not be taken for a flood.
+        let origin_max = if secured.is_some() { ORIGIN_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
+        let places = Places::new(CONNECTIONS_MAX, origin_max);
+        let door = Arc::new(Door { secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
+        futures::stream::unfold((socket, door, JoinSet::new()), |(socket, door, mut greetings)| async move {
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(greeted) = greetings.join_next() => {
+                        if let Ok(Some(connection)) = greeted {
+                            return Some((connection, (socket, door, greetings)));
+                        }
+                    }
+                    (stream, address) = next_connection(|| socket.accept(), || tokio::time::sleep(ACCEPT_PAUSE)) => {
+                        greetings.spawn(door.clone().admit(stream, address));
+                    }
+                }
+            }
+        })
+    }
+}
+
+/// What every connection of a listener passes.
+struct Door {
+    secured: Option<Secured>,
+    protocol: Protocol,
+    greeting_timeout: Duration,
+    places: Places,
+    refusals: AtomicU64,
+}
+
+impl Door {
+    async fn admit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
+        let deadline = Instant::now() + self.greeting_timeout;
+        let (reason, why) = match tokio::time::timeout_at(deadline, Box::pin(self.greet(stream, address))).await {
+            Ok(Ok(connection)) if self.protocol == Protocol::Grpc => {
+                return Some(connection.with_preface_until(deadline));
+            }
+            Ok(Ok(connection)) => return Some(connection),
+            Ok(Err(error)) if error.kind() == ErrorKind::QuotaExceeded => ("limit", "too many connections".to_owned()),
+            Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => ("tls", error.to_string()),
+            // Whoever only looks whether somebody listens says nothing.
+            Ok(Err(_)) | Err(_) => return None,
+        };
+        metrics::counter!("weir_connections_refused_total", "reason" => reason).increment(1);
+        let refusals = self.refusals.fetch_add(1, Ordering::Relaxed) + 1;
+        if refusals.is_power_of_two() {
+            tracing::warn!(%address, why, refusals, "connection refused");
+        }
+        None
+    }
+
+    async fn greet(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
+        // If it cannot be set, small messages are late, no more.
+        let _late = stream.set_nodelay(true);
+        let mut peer = Peer { address, secured: self.secured.is_some(), tls: false, node: None, os_user: None };
+        if self.secured.as_ref().is_some_and(|secured| secured.trusts_local_users) {
+            peer.os_user = holder::of(&stream).await;
+        }
+        let place = match peer.is_local_admin() {
+            true => None,
+            false => Some(self.places.take(&peer).ok_or(ErrorKind::QuotaExceeded)?),
+        };
+        let mut first = [0];
+        let config = match &self.secured {
+            Some(secured) if stream.peek(&mut first).await? == 1 && first == [HANDSHAKE] => {
+                secured.tls.current().server(self.protocol).ok_or(ErrorKind::Unsupported)?
+            }
+            _ => return Ok(Connection::new(Box::new(stream), peer, place)),
+        };
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        peer.tls = true;
+        peer.node = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).and_then(NodeName::of);
+        let place = place.filter(|_| peer.node.is_none());
+        Ok(Connection::new(Box::new(stream), peer, place))
+    }
+}
+
+/// Asks until there is one. Asking again at once would only take time from those who could make room.
+async fn next_connection<C, A, P>(accept: impl Fn() -> A, pause: impl Fn() -> P) -> C
+where
+    A: Future<Output = io::Result<C>>,
+    P: Future<Output = ()>,
+{
+    let mut failures = 0_u32;
+    loop {
+        match accept().await {
+            Ok(connection) => return connection,
+            // That one has gone again, which says nothing about the next.
+            Err(error) if matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset) => {}
+            Err(error) => {
+                failures = failures.saturating_add(1);
+                if failures.is_power_of_two() {
+                    tracing::warn!(%error, failures, "could not take a connection");
+                }
+                pause().await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_taken_port_is_explained_with_the_key_to_change() {
+        let first = Listener::bind("rpc.address", "127.0.0.1:0", None).await.unwrap();
+        let taken = first.address().unwrap().to_string();
+        let error = Listener::bind("rpc.address", &taken, None).await.unwrap_err();
+        assert_eq!(error.code, Code::FailedPrecondition);
+        assert_eq!(error.message, format!("could not listen on {taken}"));
+        assert!(error.hint.unwrap().contains("--set rpc.address="));
+        assert_eq!(Listener::bind("rpc.address", "nonsense", None).await.unwrap_err().code, Code::InvalidArgument);
+    }
+
+    #[tokio::test]
+    async fn without_room_for_a_connection_nobody_asks_for_one_without_a_pause() {
+        use std::cell::{Cell, RefCell};
+
+        let no_room = || Err(io::Error::from_raw_os_error(rustix::io::Errno::MFILE.raw_os_error()));
+        let gone = Err(io::Error::from(ErrorKind::ConnectionAborted));
+        let answers = RefCell::new(vec![Ok("a connection"), gone, no_room(), no_room()]);
+        let pauses = Cell::new(0);
+        let accept = || std::future::ready(answers.borrow_mut().pop().unwrap());
+        let pause = || {
+            pauses.set(pauses.get() + 1);
+            std::future::ready(())
+        };
+        assert_eq!(next_connection(accept, pause).await, "a connection");
+        assert_eq!(pauses.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn connections_send_small_messages_at_once_and_are_closed_beyond_the_limit() {
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (places, refusals) = (Places::new(1, 1), AtomicU64::new(0));
+        let door = Door {
+            secured: None,
+            protocol: Protocol::Http,
+            greeting_timeout: Duration::from_hours(1),
+            places,
+            refusals,
+        };
+        let door = Arc::new(door);
+        let connect = async || {
+            let client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
+            let (stream, address) = socket.accept().await.unwrap();
+            let same = socket2::SockRef::from(&stream).try_clone().unwrap();
+            let admitted = door.clone().admit(stream, address).await;
+            assert!(same.tcp_nodelay().unwrap());
+            (client, admitted)
+        };
+        let (_client, first) = connect().await;
+        let (mut client, second) = connect().await;
+        assert!(first.is_some() && second.is_none());
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
+        drop(first);
+        assert!(connect().await.1.is_some());
+    }
+
+    #[tokio::test]
+    async fn who_does_not_begin_to_speak_loses_the_connection() {
+        let listener = Listener::bind("rpc.address", "127.0.0.1:0", None).await.unwrap();
+        let mut client = TcpStream::connect(listener.address().unwrap()).await.unwrap();
+        client.write_all(b"PRI * ").await.unwrap();
+        let mut connections =
+            Box::pin(Listener { greeting_timeout: Duration::ZERO, ..listener }.connections(Protocol::Grpc));
+        let ended = connections.next().await.unwrap().read_to_end(&mut Vec::new()).await;
+        assert_eq!(ended.unwrap_err().kind(), ErrorKind::TimedOut);
+    }
+}

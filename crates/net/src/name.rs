@@ -1,0 +1,125 @@
+//! What nodes are called in their certificates.
+
+use std::fmt;
+use std::str::FromStr;
+
+use rustls::pki_types::CertificateDer;
+use weir_types::ids::TaskManagerId;
+use weir_types::{Error, Result};
+
+/// A certificate names its node by a subject alternative name that is a URI: `weir://jobmanager/2`.
+const SCHEME: &str = "weir://";
+
+/// What a certificate of the cluster's CA proves.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum NodeName {
+    /// `jobmanager/2`: the member with this number.
+    JobManager(u64),
+    /// `taskmanager/tm-1`: the TaskManager with this id.
+    TaskManager(String),
+    /// `store`.
+    Store,
+}
+
+impl NodeName {
+    pub(crate) fn uri(&self) -> String {
+        format!("{SCHEME}{self}")
+    }
+
+    /// The node that a certificate names; none unless it names exactly one. Whether it is to be believed is not looked at.
+    pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
+        let mut names = certificate.valid_uri_names().filter_map(|uri| uri.strip_prefix(SCHEME));
+        let name = names.next()?.parse().ok()?;
+        names.next().is_none().then_some(name)
+    }
+}
+
+impl fmt::Display for NodeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::JobManager(member) => write!(f, "jobmanager/{member}"),
+            Self::TaskManager(id) => write!(f, "taskmanager/{id}"),
+            Self::Store => f.write_str("store"),
+        }
+    }
+}
+
+impl FromStr for NodeName {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let name = match text.split_once('/') {
+            None if text == "store" => Some(Self::Store),
+            Some(("jobmanager", member)) => member.parse().ok().filter(|member| *member > 0).map(Self::JobManager),
+            Some(("taskmanager", id)) => TaskManagerId::new(id).ok().map(|id| Self::TaskManager(id.to_string())),
+            _ => None,
+        };
+        name.ok_or_else(|| {
+            Error::invalid(format!("{text:?} is not the name of a node"))
+                .with_hint("Write store, jobmanager/N with its number, or taskmanager/ID with its id.")
+        })
+    }
+}
+
+/// Who is expected at the other end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Whom {
+    /// Any node of the cluster.
+    Nodes,
+    /// Any JobManager.
+    JobManagers,
+    /// Any TaskManager.
+    TaskManagers,
+    /// This node.
+    Node(NodeName),
+}
+
+impl Whom {
+    /// The stream store.
+    pub const STORE: Self = Self::Node(NodeName::Store);
+
+    /// Whether a node is among them.
+    pub fn includes(&self, node: &NodeName) -> bool {
+        match self {
+            Self::Nodes => true,
+            Self::JobManagers => matches!(node, NodeName::JobManager(_)),
+            Self::TaskManagers => matches!(node, NodeName::TaskManager(_)),
+            Self::Node(name) => name == node,
+        }
+    }
+}
+
+impl From<NodeName> for Whom {
+    fn from(name: NodeName) -> Self {
+        Self::Node(name)
+    }
+}
+
+impl fmt::Display for Whom {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nodes => f.write_str("a node of the cluster"),
+            Self::JobManagers => f.write_str("a JobManager"),
+            Self::TaskManagers => f.write_str("a TaskManager"),
+            Self::Node(NodeName::JobManager(member)) => write!(f, "JobManager {member}"),
+            Self::Node(NodeName::TaskManager(id)) => write!(f, "TaskManager {id}"),
+            Self::Node(NodeName::Store) => f.write_str("the stream store"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_read_back_and_nothing_else_is_one() {
+        for name in ["store", "jobmanager/2", "taskmanager/tm-1.a"] {
+            assert_eq!(name.parse::<NodeName>().unwrap().to_string(), name);
+        }
+        for text in ["", "store/1", "jobmanager", "jobmanager/0", "jobmanager/x", "taskmanager/", "taskmanager/../a"] {
+            assert!(text.parse::<NodeName>().is_err(), "{text}");
+        }
+    }
+}

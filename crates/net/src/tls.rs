@@ -1,0 +1,255 @@
+//! Certificates from their files, as rustls takes them.
+//!
+//! Each handshake looks whether the files have changed. Invariant: what is in use fits together. Files that do not, as while they are
+//! being replaced one by one, leave in use what was read before.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme};
+use weir_types::{Error, Result};
+
+use crate::name::NodeName;
+
+const HTTP_2: &[u8] = b"h2";
+const HTTP_1: &[u8] = b"http/1.1";
+
+/// Where certificates lie.
+#[derive(Debug)]
+pub(crate) struct Files {
+    pub(crate) ca: PathBuf,
+    /// A node's certificate and key; clients have none.
+    pub(crate) own: Option<(PathBuf, PathBuf)>,
+}
+
+/// What tells that one of the files has changed: inode, size, and time of the last change.
+type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
+
+/// Certificates that follow their files.
+#[derive(Debug)]
+pub(crate) struct Tls {
+    files: Files,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    loaded: Arc<Loaded>,
+    stamps: Stamps,
+    /// Of the files that were last complained about.
+    refused: Stamps,
+}
+
+/// What the files held at one time.
+#[derive(Debug)]
+pub(crate) struct Loaded {
+    pub(crate) name: Option<NodeName>,
+    pub(crate) client: Arc<ClientConfig>,
+    servers: Option<[Arc<ServerConfig>; 2]>,
+}
+
+/// What a listener speaks within TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Grpc,
+    Http,
+}
+
+impl Tls {
+    pub(crate) fn open(files: Files) -> Result<Self> {
+        let stamps = files.stamps();
+        let loaded = Arc::new(files.load()?);
+        Ok(Self { files, state: Mutex::new(State { loaded, stamps, refused: Stamps::new() }) })
+    }
+
+    /// What a new connection is to use.
+    pub(crate) fn current(&self) -> Arc<Loaded> {
+        let mut state = self.state.lock();
+        let stamps = self.files.stamps();
+        if stamps != state.stamps {
+            let loaded = self.files.load().and_then(|loaded| match loaded.name == state.loaded.name {
+                true => Ok(loaded),
+                false => Err(Error::invalid("the new certificate is that of another node")),
+            });
+            match loaded {
+                Ok(loaded) => {
+                    tracing::info!("certificates read again");
+                    metrics::counter!("weir_certificate_reloads_total", "outcome" => "taken").increment(1);
+                    (state.loaded, state.stamps) = (Arc::new(loaded), stamps);
+                }
+                // They are tried again all the same: a certificate may become valid.
+                Err(_) if stamps == state.refused => {}
+                Err(error) => {
+                    tracing::warn!(%error, "certificates have changed, but the earlier ones stay in use");
+                    metrics::counter!("weir_certificate_reloads_total", "outcome" => "refused").increment(1);
+                    state.refused = stamps;
+                }
+            }
+        }
+        state.loaded.clone()
+    }
+}
+
+impl Loaded {
+    pub(crate) fn server(&self, protocol: Protocol) -> Option<Arc<ServerConfig>> {
+        let [grpc, http] = self.servers.as_ref()?;
+        Some(if protocol == Protocol::Grpc { grpc } else { http }.clone())
+    }
+}
+
+impl Files {
+    fn stamps(&self) -> Stamps {
+        let own = self.own.iter().flat_map(|(certificate, key)| [certificate, key]);
+        let stamp = |found: std::fs::Metadata| (found.ino(), found.size(), found.ctime(), found.ctime_nsec());
+        own.chain([&self.ca]).map(|path| std::fs::metadata(path).ok().map(stamp)).collect()
+    }
+
+    fn load(&self) -> Result<Loaded> {
+        let provider = provider();
+        let mut roots = RootCertStore::empty();
+        for authority in certificates(&self.ca)? {
+            roots.add(authority).map_err(|error| unfit(&self.ca, "is not the certificate of a CA", error))?;
+        }
+        let roots = Arc::new(roots);
+        let verifier =
+            Arc::new(ByAuthority { roots: roots.clone(), algorithms: provider.signature_verification_algorithms });
+        let client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(unusable)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone());
+        let finish = |mut client: ClientConfig| {
+            client.alpn_protocols = vec![HTTP_2.to_vec()];
+            // Every connection shows the certificate that is in use now.
+            client.resumption = Resumption::disabled();
+            Arc::new(client)
+        };
+        let Some((certificate, key)) = &self.own else {
+            return Ok(Loaded { name: None, client: finish(client.with_no_client_auth()), servers: None });
+        };
+
+        let chain = certificates(certificate)?;
+        let private =
+            PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unfit(key, "holds no private key", error))?;
+        let not_valid = |error| unfit(certificate, &format!("is not valid by the CA in {}", self.ca.display()), error);
+        verifier.check(&chain[0], &chain[1..], UnixTime::now()).map_err(not_valid)?;
+        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).allow_unauthenticated();
+        let clients = clients.build().map_err(unusable)?;
+        clients.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(not_valid)?;
+        let name = NodeName::of(&chain[0]).ok_or_else(|| {
+            unfit(certificate, "names no node", "it needs one subject alternative name such as URI:weir://jobmanager/1")
+        })?;
+        let other_key = |error| unfit(key, &format!("is not the key of {}", certificate.display()), error);
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(unusable)?
+            .with_client_cert_verifier(clients)
+            .with_single_cert(chain.clone(), private.clone_key())
+            .map_err(other_key)?;
+        server.send_tls13_tickets = 0;
+        let servers = [HTTP_2, HTTP_1].map(|protocol| {
+            let mut server = server.clone();
+            server.alpn_protocols = vec![protocol.to_vec()];
+            Arc::new(server)
+        });
+        let client = finish(client.with_client_auth_cert(chain, private).map_err(other_key)?);
+        Ok(Loaded { name: Some(name), client, servers: Some(servers) })
+    }
+}
+
+/// AES-128 first, as it costs least for each byte of an exchange.
+fn provider() -> Arc<CryptoProvider> {
+    use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256};
+    let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256];
+    Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() })
+}
+
+/// The certificates in a file: one at least.
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
+    match found.map_err(|error| unfit(path, "is not in PEM", error))? {
+        found if found.is_empty() => Err(unfit(path, "holds no certificate", "there is no BEGIN CERTIFICATE in it")),
+        found => Ok(found),
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).map_err(|error| {
+        Error::io(format!("could not read {}", path.display()), &error).with_hint(
+            "`weir certificates DIR` makes certificates; the user of this process must be able to read them.",
+        )
+    })
+}
+
+fn unfit(path: &Path, what: &str, why: impl ToString) -> Error {
+    Error::invalid(format!("{} {what}", path.display()))
+        .with_detail(why.to_string())
+        .with_hint("`weir certificates DIR` makes and renews a cluster's certificates.")
+}
+
+fn unusable(why: impl ToString) -> Error {
+    Error::internal("TLS cannot be set up").with_detail(why.to_string())
+}
+
+/// Takes every server that the CA vouches for, under whichever host name it was reached. Which node it is, the dial checks before it
+/// sends anything.
+#[derive(Debug)]
+struct ByAuthority {
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ByAuthority {
+    fn check(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let own = ParsedCertificate::try_from(own)?;
+        verify_server_cert_signed_by_trust_anchor(&own, &self.roots, between, now, self.algorithms.all)
+    }
+}
+
+impl ServerCertVerifier for ByAuthority {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        _host: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        self.check(own, between, now).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
