@@ -30,7 +30,9 @@ pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationTok
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = open.join_next() => {}
-            Some(connection) = connections.next() => _ = open.spawn(converse(connection, routes.clone(), shutdown.clone())),
+            Some(connection) = connections.next() => {
+                open.spawn(converse(connection, routes.clone(), shutdown.clone()));
+            }
         }
     }
     drop(connections);

@@ -20,6 +20,7 @@ mod node;
 mod proposals;
 mod pulse;
 mod ready;
+mod screen;
 mod store;
 mod transfer;
 mod wal;
@@ -28,6 +29,7 @@ mod wire;
 pub use error::{Error, Result};
 pub use machine::{Alone, Command, StateMachine, Transport};
 pub use node::{Config, MemberChange, MemberStatus, Node, NodeId, Role, Status};
+pub use screen::sender;
 
 /// A member without its thread, and what it asks of a file system: whoever drives it decides when what happens. What
 /// [`Node`] runs, the simulation runs as well.

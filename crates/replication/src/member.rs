@@ -22,8 +22,9 @@ use crate::machine::{StateMachine, Transport};
 use crate::membership::Changing;
 use crate::node::{Config, MemberChange, MemberStatus, NodeId, Role, Status};
 use crate::proposals::{Held, Pending};
+use crate::screen;
 use crate::store::{Compaction, Store};
-use crate::transfer::Transfers;
+use crate::transfer::{SNAPSHOT_BYTES_MAX, Transfers};
 use crate::wire::Frame;
 
 /// Marks a proposed entry; the entry with which raft starts a term carries no context and no data.
@@ -112,6 +113,8 @@ pub struct Member<M> {
     pub(crate) applied: u64,
     /// The term of the last entry applied.
     pub(crate) applied_term: u64,
+    /// Messages that raft was not shown.
+    dropped: u64,
 }
 
 impl<M: StateMachine> Member<M> {
@@ -162,6 +165,7 @@ impl<M: StateMachine> Member<M> {
             election_ticks: config.election_ticks,
             applied,
             applied_term: 0,
+            dropped: 0,
         };
         if member.is_alone() {
             member.raft.campaign().map_err(|error| broken("could not stand for election", &error))?;
@@ -265,12 +269,20 @@ impl<M: StateMachine> Member<M> {
     }
 
     fn on_message(&mut self, bytes: Bytes) {
-        let (length, id) = (bytes.len(), self.raft.raft.id);
+        let raft = &self.raft.raft;
         match Frame::decode(bytes) {
-            Some(Frame::Raft(message)) => self.on_raft_message(&message),
-            Some(Frame::Chunk { transfer, to, total, offset, data }) if to == id => {
-                if let Some(message) = self.transfers.on_chunk(transfer, id, total, offset, &data) {
-                    self.on_raft_message(&message);
+            Some(Frame::Raft(message)) => self.on_raft_message(&message, None),
+            Some(Frame::Chunk { transfer, to, .. }) if to != raft.id => {
+                self.drop_message(transfer.from, "it is for another member");
+            }
+            Some(Frame::Chunk { transfer, total, .. }) if total > SNAPSHOT_BYTES_MAX => {
+                self.drop_message(transfer.from, "its snapshot is larger than 1 GiB");
+            }
+            // A leader that is not known yet sends it again, after a heartbeat.
+            Some(Frame::Chunk { transfer, .. }) if (transfer.term, transfer.from) != (raft.term, raft.leader_id) => {}
+            Some(Frame::Chunk { transfer, to, total, offset, data }) => {
+                if let Some(message) = self.transfers.on_chunk(transfer, to, total, offset, &data) {
+                    self.on_raft_message(&message, Some(transfer.from));
                 }
             }
             Some(Frame::Received { transfer, by, bytes }) => {
@@ -278,25 +290,31 @@ impl<M: StateMachine> Member<M> {
                     self.raft.report_snapshot(by, SnapshotStatus::Finish);
                 }
             }
-            Some(Frame::Chunk { .. }) => tracing::warn!("dropped a part of a snapshot for another member"),
-            None => tracing::warn!(bytes = length, "dropped a message of no known version"),
+            None => self.drop_message(raft::INVALID_ID, "it is of no known version"),
         }
     }
 
-    fn on_raft_message(&mut self, bytes: &[u8]) {
-        let message = match Message::parse_from_bytes(bytes) {
-            Ok(message) if message.to == self.raft.raft.id => message,
-            Ok(message) => {
-                tracing::warn!(from = message.from, to = message.to, "dropped a raft message for another member");
-                return;
-            }
-            Err(error) => {
-                tracing::warn!(%error, bytes = bytes.len(), "dropped a raft message that does not parse");
-                return;
-            }
+    /// Lets raft take a message; if that has come in chunks, it has to be of the member that they were `sent_by`.
+    fn on_raft_message(&mut self, bytes: &[u8], sent_by: Option<u64>) {
+        let Ok(message) = Message::parse_from_bytes(bytes) else {
+            return self.drop_message(sent_by.unwrap_or(raft::INVALID_ID), "it does not parse");
         };
+        if let Some(sender) = sent_by.filter(|sender| *sender != message.from) {
+            return self.drop_message(sender, "it bears the name of another member");
+        }
+        if let Err(why) = screen::check(&self.raft.raft, &message) {
+            return self.drop_message(message.from, why);
+        }
         if let Err(error) = self.raft.step(message) {
             tracing::debug!(%error, "raft refused a message");
+        }
+    }
+
+    fn drop_message(&mut self, from: u64, why: &str) {
+        metrics::counter!("weir_raft_messages_dropped_total").increment(1);
+        self.dropped += 1;
+        if self.dropped.is_power_of_two() {
+            tracing::warn!(from, why, dropped = self.dropped, "dropped a raft message");
         }
     }
 

@@ -68,7 +68,7 @@ impl<M: StateMachine> Member<M> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     /// Answers with the command itself.
-    struct Echo;
+    pub(crate) struct Echo;
 
     impl StateMachine for Echo {
         fn apply(&mut self, command: Command<'_>) -> Bytes {
@@ -112,8 +112,8 @@ mod tests {
     }
 
     /// Three members, of which the first one leads: time passes only for that one.
-    struct Group {
-        members: Vec<Member<Echo>>,
+    pub(crate) struct Group {
+        pub(crate) members: Vec<Member<Echo>>,
         wire: Wire,
         _directories: Vec<TempDir>,
     }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     impl Group {
-        fn new() -> Self {
+        pub(crate) fn new() -> Self {
             let wire = Wire::default();
             let directories: Vec<TempDir> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
             let open = |(member, directory): (u64, &TempDir)| {
@@ -141,7 +141,7 @@ mod tests {
         }
 
         /// Lets everybody hear what is said until nobody says anything more, but for one who hears nothing.
-        fn deliver(&mut self, deaf: Option<u64>) {
+        pub(crate) fn deliver(&mut self, deaf: Option<u64>) {
             loop {
                 self.members.iter_mut().for_each(|member| member.work().unwrap());
                 let said = std::mem::take(&mut *self.wire.0.lock());
@@ -167,7 +167,7 @@ mod tests {
             assert_eq!(removed.try_recv(), Ok(Err(Error::NotLeader { leader: Some(id(3)) })));
         }
 
-        fn propose(&mut self) -> oneshot::Receiver<Result<Bytes>> {
+        pub(crate) fn propose(&mut self) -> oneshot::Receiver<Result<Bytes>> {
             self.ask(|reply| Request::Propose { data: Bytes::from_static(b"late"), reply })
         }
     }

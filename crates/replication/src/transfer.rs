@@ -10,6 +10,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::wire::{Frame, TransferId};
 
+/// The largest snapshot that a member takes in, whatever total its sender names.
+pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 /// Chunks under way to one member at a time.
 const WINDOW: usize = 4;
 /// After so many ticks without an answer, what is unanswered is sent again,

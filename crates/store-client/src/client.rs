@@ -126,7 +126,7 @@ impl StoreClient {
     }
 
     pub(crate) fn streams(&self) -> StreamsClient<Calls> {
-        StreamsClient::with_interceptor(self.channel.clone(), self.authority.clone())
+        StreamsClient::new(Calls::new(self.channel.clone(), self.authority.clone()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }

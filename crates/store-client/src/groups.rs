@@ -58,7 +58,7 @@ async fn next<T>(pushed: &mut Streaming<T>) -> Result<T> {
 /// completed, and releases what was superseded.
 impl StoreClient {
     fn groups(&self) -> GroupsClient<Calls> {
-        GroupsClient::with_interceptor(self.channel.clone(), self.authority.clone())
+        GroupsClient::new(Calls::new(self.channel.clone(), self.authority.clone()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 

@@ -290,17 +290,25 @@ impl Service {
         self.list().await
     }
 
-    /// Takes what a member says; returns what this one's raft is to hear of it. Whether it is `heeded` depends on its release.
-    fn hear(&self, message: Message, heeded: &mut bool) -> Result<Option<Bytes>> {
+    /// Takes what a `peer` says; returns what this one's raft is to hear of it. Whether it is `heeded`, and as which member, depends on
+    /// the release and the number that it has given.
+    fn hear(&self, peer: &Peer, message: Message, heeded: &mut Option<NodeId>) -> Result<Option<Bytes>> {
         match message {
-            Message::Raft(message) => Ok(Some(message).filter(|_| *heeded)),
+            Message::Raft(message) => match (*heeded, weir_replication::sender(&message)) {
+                (Some(member), Some(sender)) if sender != member => Err(Error::new(
+                    Code::PermissionDenied,
+                    format!("JobManager {member} may not speak as JobManager {sender}"),
+                )),
+                (heeded, _) => Ok(heeded.map(|_| message)),
+            },
             Message::Addresses(pb::Addresses { mut members, from, founders, release }) => {
+                peer.require(&NodeName::JobManager(from).into())?;
                 self.book.founders.admit(from, &founders)?;
                 let own = members.remove_entry(&from).into_iter().collect();
                 self.book.learn(own, true);
                 self.book.learn(members, false);
-                *heeded = release == RELEASE;
-                if !*heeded {
+                *heeded = NodeId::new(from).filter(|_| release == RELEASE);
+                if release != RELEASE {
                     let other = release::called(&release);
                     tracing::warn!(from, release = other, own = RELEASE, "not heeding a JobManager of another release");
                     // Whoever upgrades one after the other, as orchestrators do, has to go on with the others.
@@ -331,13 +339,10 @@ impl Members for Service {
     ) -> Result<Response<pb::ExchangeReply>, Status> {
         let peer = Peer::of(request.extensions()).map_err(|error| to_status(&error))?.clone();
         let mut inbound = request.into_inner();
-        let mut heeded = false;
+        let mut heeded = None;
         while let Some(pb::MemberMessage { message }) = inbound.message().await? {
             let Some(message) = message else { continue };
-            if let Message::Addresses(said) = &message {
-                peer.require(&NodeName::JobManager(said.from).into()).map_err(|error| to_status(&error))?;
-            }
-            if let Some(message) = self.hear(message, &mut heeded).map_err(|error| to_status(&error))? {
+            if let Some(message) = self.hear(&peer, message, &mut heeded).map_err(|error| to_status(&error))? {
                 self.node.step(message);
             }
         }
@@ -424,8 +429,9 @@ mod tests {
         let readiness = Readiness::new();
         let service = Service::new(node.clone(), book.clone(), readiness.clone());
         let vote = Bytes::from_static(b"vote");
-        let mut heeded = false;
-        let mut hear = |message| service.hear(message, &mut heeded).unwrap();
+        let mut heeded = None;
+        let peer = Peer { address: ([127, 0, 0, 1], 1).into(), secured: false, tls: false, node: None, os_user: None };
+        let mut hear = |message| service.hear(&peer, message, &mut heeded).unwrap();
         assert_eq!(hear(Message::Raft(vote.clone())), None, "it has not said yet what it is");
         for (release, heard) in [(RELEASE, Some(vote.clone())), ("", None), ("0.1.0", None)] {
             let members = BTreeMap::from([(1, format!("host-{release}:1"))]);

@@ -1,0 +1,8 @@
+//! Listeners and dials against each other, over loopback.
+
+#[cfg(test)]
+mod certificates;
+#[cfg(test)]
+mod support;
+#[cfg(test)]
+mod trust;
