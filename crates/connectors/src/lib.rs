@@ -29,13 +29,14 @@ mod thread;
 mod writer;
 
 use async_trait::async_trait;
-use weir_connector_control::secrets::resolved;
+use weir_connector_control::{bounds, secrets};
 use weir_connector_kinds as kinds;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::lookup::{Changes, LookupContext};
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::connector::ConnectorKind;
+use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 /// Every connector, as it runs.
@@ -82,23 +83,29 @@ fn runtime(kind: ConnectorKind) -> Result<&'static dyn Runtime> {
     found.map(|(_, runtime)| *runtime).ok_or_else(|| unsupported(kind, "does not run on TaskManagers"))
 }
 
+/// A table as it is opened here: with its secrets, if all that it names lies below its roots on this machine too.
+fn opened(table: &ConnectorSpec) -> Result<ConnectorSpec> {
+    bounds::check(table)?;
+    secrets::resolved(table)
+}
+
 /// Builds every connector.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Connectors;
 
 impl ConnectorFactory for Connectors {
     fn source(&self, mut context: SourceContext) -> Result<Box<dyn Source>> {
-        context.spec.connector = resolved(&context.spec.connector)?;
+        context.spec.connector = opened(&context.spec.connector)?;
         runtime(context.spec.connector.kind)?.source(context)
     }
 
     fn sink(&self, mut context: SinkContext) -> Result<Box<dyn Sink>> {
-        context.spec.connector = resolved(&context.spec.connector)?;
+        context.spec.connector = opened(&context.spec.connector)?;
         complete::Complete::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
     }
 
     fn lookup(&self, mut context: LookupContext) -> Result<Changes> {
-        context.spec.table.connector = resolved(&context.spec.table.connector)?;
+        context.spec.table.connector = opened(&context.spec.table.connector)?;
         lookup::open(context)
     }
 }

@@ -5,6 +5,7 @@
 //! list. Nothing here decides: when and in what order these calls come is the coordinator's business. Any of them may come again, after
 //! a failure or from the next leader, and must find the same end.
 
+pub mod bounds;
 pub mod secrets;
 
 // Links into the connectors' folders, which `cargo package` follows.

@@ -1,48 +1,86 @@
-//! Secrets that a table names and does not hold: `'secret:env:NAME'` and `'secret:file:PATH'`. Each process that needs one reads it where it runs, when it
-//! needs it; nothing keeps or passes it on.
+//! Secrets that a table names and does not hold: `'secret:NAME'` is one of the job's namespace, `'secret:env:NAME'` and
+//! `'secret:file:PATH'` are any variable and file. Each process that needs one reads it where it runs, when it needs it; nothing keeps or
+//! passes it on.
+
+use std::io::ErrorKind;
+use std::path::Path;
 
 use weir_types::connector::SECRET;
 use weir_types::graph::ConnectorSpec;
-use weir_types::{Error, Result};
+use weir_types::quota::or_default;
+use weir_types::{Code, Error, Result};
+
+/// The options that say whose secrets a table's are, and where their files lie. No script can give them.
+pub(crate) const NAMESPACE: &str = "$namespace";
+pub(crate) const DIRECTORY: &str = "$secrets";
 
 /// The table with its secrets in place of their names. Not to be shown, stored or sent.
 ///
 /// # Errors
 /// `FAILED_PRECONDITION` if one is not there, `INVALID_ARGUMENT` for another kind of place.
 pub fn resolved(table: &ConnectorSpec) -> Result<ConnectorSpec> {
-    let descriptor = table.kind.descriptor();
     let mut resolved = table.clone();
-    for (key, value) in &mut resolved.options {
-        if let Some(place) = value.strip_prefix(SECRET)
-            && descriptor.option(key).is_some_and(|option| option.secret)
-        {
-            *value = read(key, place)?;
-        }
+    for (key, place) in named(table) {
+        resolved.options.insert(key.to_owned(), read(table, key, place)?);
     }
     Ok(resolved)
 }
 
-fn read(key: &str, place: &str) -> Result<String> {
-    let missing = |what: String, hint: &str| {
-        Error::new(weir_types::Code::FailedPrecondition, format!("the secret of option '{key}' is not there: {what}"))
-            .with_hint(hint)
+/// Tells a table that names secrets which namespace they are of, and below which directory each namespace has its files.
+pub fn place(table: &mut ConnectorSpec, namespace: &str, directory: Option<&str>) {
+    if named(table).any(|(_, place)| !place.contains(':')) {
+        table.options.insert(NAMESPACE.to_owned(), namespace.to_owned());
+        table.options.extend(directory.map(|directory| (DIRECTORY.to_owned(), directory.to_owned())));
+    }
+}
+
+/// An option that names a variable or a file of its own choice.
+pub fn anywhere(table: &ConnectorSpec) -> Option<&str> {
+    named(table).find(|(_, place)| place.contains(':')).map(|(key, _)| key)
+}
+
+/// The options that name their secrets, and how.
+fn named(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
+    let is_secret = |key: &str| table.kind.descriptor().option(key).is_some_and(|option| option.secret);
+    let named = table.options.iter().filter_map(|(key, value)| Some((key.as_str(), value.strip_prefix(SECRET)?)));
+    named.filter(move |(key, _)| is_secret(key))
+}
+
+fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
+    let missing = |what: String| {
+        Error::new(Code::FailedPrecondition, format!("the secret of option '{key}' is not there: {what}"))
+            .with_hint("JobManagers and TaskManagers alike must have it: a variable before they start, a file in the same place.")
     };
     match place.split_once(':') {
-        Some(("env", name)) => std::env::var(name).map_err(|_| {
-            let hint = "Set it for JobManagers and TaskManagers alike, before they start.";
-            missing(format!("this process has no variable {name}"), hint)
-        }),
-        Some(("file", path)) => match std::fs::read_to_string(path) {
-            // Editors end the last line, too.
-            Ok(text) => Ok(text.trim_end_matches(['\r', '\n']).to_owned()),
-            Err(error) => {
-                let hint = "It must lie in the same place for JobManagers and TaskManagers, and they must be allowed to read it.";
-                Err(missing(format!("{path}: {error}"), hint))
+        Some(("env", name)) => std::env::var(name).map_err(|_| missing(format!("this process has no variable {name}"))),
+        Some(("file", path)) => text_of(Path::new(path)).map_err(|error| missing(format!("{path}: {error}"))),
+        None if is_name(place) => {
+            let namespace = or_default(table.text(NAMESPACE).unwrap_or_default().to_owned());
+            let file = table.text(DIRECTORY).map(|directory| Path::new(directory).join(&namespace).join(place));
+            let mut lacks = String::new();
+            if let Some(file) = file {
+                match text_of(&file) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => lacks = format!("no file {} and ", file.display()),
+                    read => return read.map_err(|error| missing(format!("{}: {error}", file.display()))),
+                }
             }
-        },
-        _ => Err(Error::invalid(format!("option '{key}' names its secret in a way that there is not"))
-            .with_hint("Write 'secret:env:NAME' or 'secret:file:PATH'.")),
+            let variable = format!("WEIR_SECRET_{namespace}__{place}");
+            std::env::var(&variable).map_err(|_| missing(format!("this process has {lacks}no variable {variable}")))
+        }
+        _ => Err(Error::invalid(format!("option '{key}' names its secret in a way that there is not")).with_hint(
+            "Write 'secret:NAME', with letters, digits and single '_' or '-' between them; or 'secret:env:NAME', or 'secret:file:PATH'.",
+        )),
     }
+}
+
+/// Whether a name leads into no other namespace, as a file or as a part of a variable.
+fn is_name(name: &str) -> bool {
+    name.split(['_', '-']).all(|part| !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric()))
+}
+
+fn text_of(file: &Path) -> std::io::Result<String> {
+    // Editors end the last line, too.
+    Ok(std::fs::read_to_string(file)?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 #[cfg(test)]
@@ -69,5 +107,24 @@ mod tests {
         assert!(password("secret:env:NO_SUCH_SECRET").unwrap_err().hint.is_some());
         assert!(password("secret:file:/no/such").is_err() && password("secret:PATH").is_err());
         assert_eq!(resolved(&table("x")).unwrap().options["topic"], "secret:env:PATH", "it is none");
+    }
+
+    #[test]
+    fn a_name_means_a_secret_of_the_jobs_namespace_and_of_no_other() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::create_dir(folder.path().join("shop")).unwrap();
+        std::fs::write(folder.path().join("shop/kafka_1"), "sesame\n").unwrap();
+        let password = |namespace: &str, value: &str| {
+            let key = "properties.ssl.key.password";
+            let mut table = ConnectorSpec { kind: KIND, options: [(key.to_owned(), value.to_owned())].into() };
+            place(&mut table, namespace, folder.path().to_str());
+            resolved(&table).map(|table| table.options[key].clone())
+        };
+        assert_eq!(password("shop", "secret:kafka_1").unwrap(), "sesame");
+        let missing = password("bank", "secret:kafka_1").unwrap_err().message;
+        assert!(missing.ends_with("bank/kafka_1 and no variable WEIR_SECRET_bank__kafka_1"), "{missing}");
+        for way_out in ["secret:../shop/kafka_1", "secret:/etc/hostname", "secret:b__kafka", "secret:_x", "secret:"] {
+            assert_eq!(password("bank", way_out).unwrap_err().code, Code::InvalidArgument, "{way_out}");
+        }
     }
 }

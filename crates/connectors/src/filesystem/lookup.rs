@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
-use weir_connector_control::filesystem::listing::visible_files;
+use weir_connector_control::bounds::Bounds;
+use weir_connector_control::filesystem::listing::visible_files_within;
 use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits, path};
 use weir_dataflow::lookup::{Change, LookupContext};
 use weir_types::backoff::Backoff;
@@ -22,9 +23,9 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
     loop {
         let begun = Instant::now();
         let table = &context.spec.table.table;
-        let loaded = match visible_files(root.as_ref(), SPLITS_MAX) {
+        let loaded = match visible_files_within(&Bounds::of(spec), root.as_ref(), SPLITS_MAX) {
             Ok(found) => load(context, splits(found)).await,
-            Err(error) => Err(Error::io(format!("cannot read {root}"), &error)),
+            Err(error) => Err(error.downcast().unwrap_or_else(|error| Error::io(format!("cannot read {root}"), &error))),
         };
         let wait = match loaded {
             Ok(index) => {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::debug;
+use weir_connector_control::bounds::Bounds;
 use weir_connector_control::filesystem::marker;
 use weir_connector_control::filesystem::parts::{PartName, file_family};
 use weir_connector_control::filesystem::staged::{STAGED, clock_name, create_in, due_name};
@@ -45,6 +46,7 @@ pub(super) enum Piece {
 /// See the module's documentation.
 pub(super) struct PartFiles {
     table: PathBuf,
+    bounds: Bounds,
     has_marker: bool,
     uid: String,
     /// The next file.
@@ -90,6 +92,7 @@ impl PartFiles {
         let interval_ms = connector.duration_ms("sink.rolling-policy.rollover-interval", ROLL_INTERVAL_MS)?;
         Ok(Self {
             table: PathBuf::from(weir_connector_kinds::filesystem::path(connector)?),
+            bounds: Bounds::of(connector),
             has_marker: context.has_marker,
             uid: name_of(&context.uid),
             next,
@@ -132,6 +135,7 @@ impl PartFiles {
         }
         // What belongs to no partition lies where it will be read, hidden.
         let directory = if path.is_empty() { self.table.clone() } else { self.table.join(STAGED).join(path) };
+        self.bounds.check(&directory)?;
         let begin = |name: &str| OpenOptions::new().write(true).create_new(true).open(directory.join(name));
         if let (Some(mark), Some(due_ms)) = (&self.mark, due_ms) {
             let name = due_name(&self.uid, due_ms, mark);
@@ -178,6 +182,7 @@ impl PartFiles {
         let root = self.table.join(STAGED);
         let PartName { family, attempt, subtask, .. } = &self.next;
         let path = root.join(clock_name(family, *attempt, *subtask, at, self.clock_ms));
+        self.bounds.check(&path)?;
         create_in(&root, || File::create(&path)).map_err(|error| self.failed("note the time", &error))?;
         self.sync(&root)
     }

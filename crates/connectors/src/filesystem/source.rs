@@ -12,6 +12,7 @@ use arrow::array::{ArrayRef, StringArray};
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
+use weir_connector_control::bounds::Bounds;
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::snapshot::SplitPosition;
@@ -33,6 +34,7 @@ const CHUNKS_AHEAD: usize = 2;
 pub(super) struct FilesystemSource {
     table: String,
     root: PathBuf,
+    bounds: Bounds,
     reading: Reading,
     /// The partition of rows without a value.
     default_partition: String,
@@ -87,6 +89,7 @@ impl FilesystemSource {
         let default_partition = spec.connector.text("partition.default-name").unwrap_or(DEFAULT_NAME);
         Ok(Self {
             root: PathBuf::from(kind::path(&spec.connector)?),
+            bounds: Bounds::of(&spec.connector),
             default_partition: default_partition.to_owned(),
             decoder: format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?,
             news: files.iter().enumerate().map(|(split, file)| file.news(split)).collect(),
@@ -105,6 +108,7 @@ impl FilesystemSource {
     fn open(&self, split: usize) -> Result<Open> {
         let file = &self.files[split];
         let path = if self.root.is_dir() { self.root.join(&file.relative) } else { self.root.clone() };
+        self.bounds.check(&path)?;
         let names: Vec<String> = self.layout.physical.fields().iter().map(|field| field.name().clone()).collect();
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let (theirs, position, end, records_max) = (path.clone(), file.position, file.end, self.batch_rows);

@@ -5,12 +5,23 @@ use std::path::Path;
 
 use weir_connector_kinds::filesystem::is_visible_file;
 
+use crate::bounds::Bounds;
+
 /// The files below a directory that a table reads, relative to it and in no order; of a file, its own name. One more than
 /// `max` may be answered, and then some are missing. What somebody removes meanwhile is not there.
 ///
 /// # Errors
 /// Whatever the operating system says.
 pub fn visible_files(root: &Path, max: u64) -> io::Result<Vec<String>> {
+    visible_files_within(&Bounds::default(), root, max)
+}
+
+/// The same for a table that has roots: no link is followed out of them.
+///
+/// # Errors
+/// Whatever the operating system says; or the refusal of the roots, which [`io::Error::downcast`] gives.
+pub fn visible_files_within(bounds: &Bounds, root: &Path, max: u64) -> io::Result<Vec<String>> {
+    bounds.check(root).map_err(io::Error::other)?;
     if std::fs::metadata(root)?.is_file() {
         return Ok(root.file_name().map(|name| name.to_string_lossy().into_owned()).into_iter().collect());
     }
@@ -22,10 +33,14 @@ pub fn visible_files(root: &Path, max: u64) -> io::Result<Vec<String>> {
             entries => entries?,
         };
         for entry in entries {
-            let path = entry?.path();
+            let entry = entry?;
+            let path = entry.path();
             let relative = path.strip_prefix(root).unwrap_or(&path).to_string_lossy().into_owned();
             if !is_visible_file(&relative) {
                 continue;
+            }
+            if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
+                bounds.check(&path).map_err(io::Error::other)?;
             }
             match std::fs::metadata(&path) {
                 Ok(entry) if entry.is_dir() => directories.push(path),

@@ -25,6 +25,7 @@ use weir_types::splits::SPLITS_MAX;
 use weir_types::{Code, Error, Result};
 
 use self::parts::file_family;
+use crate::bounds::Bounds;
 use crate::{Control, Found, NewSource, Reads, blocking};
 
 /// How long it may take to look for new files.
@@ -53,7 +54,9 @@ impl Control for Files {
 
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
         let ((path, family), attempt) = (directory(job, sink)?, job.attempt);
+        let bounds = Bounds::of(&sink.table);
         blocking(move || {
+            bounds.check(&marker::path(&path, &family, attempt))?;
             let marked = marker::put(&path, &family, attempt);
             marked.map_err(|error| Error::io(format!("cannot mark {} for its writers", path.display()), &error))
         })
@@ -71,7 +74,9 @@ impl Control for Files {
         let (chain, settlement) = (sink.chain, settlement.clone());
         let writer = settlement.commit.as_ref().map(|commit| commit.writers.attempt);
         let writer = writer.filter(|attempt| job.has_marker(*attempt));
+        let bounds = Bounds::of(&sink.table);
         let settled = blocking(move || {
+            staged::check_within(&bounds, &path, &family)?;
             check_in_sight(&path, &family, writer)?;
             let settled = parts::settle(&path, &family, chain, &settlement);
             let settled =
@@ -89,7 +94,10 @@ impl Control for Files {
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, is_abandoned: bool) {
         let Ok((path, family)) = directory(job, sink) else { return };
         let (job, before) = (job.id.clone(), job.attempt.next());
+        let bounds = Bounds::of(&sink.table);
         let closed = blocking(move || {
+            let within = bounds.check(&path.join(staged::STAGED)).and_then(|()| bounds.check(&path));
+            within.inspect_err(|error| tracing::warn!(%job, %error, "left hidden files behind"))?;
             if is_abandoned && let Err(error) = staged::forget(&path, &family) {
                 tracing::warn!(%job, path = %path.display(), %error, "left notes of open partitions behind");
             }
@@ -105,7 +113,11 @@ impl Control for Files {
 /// The files of a table that are there now, or their parts.
 fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
     let root = PathBuf::from(path(connector)?);
-    let found = listing::visible_files(&root, SPLITS_MAX).map_err(|error| {
+    let found = listing::visible_files_within(&Bounds::of(connector), &root, SPLITS_MAX).map_err(|error| {
+        let error = match error.downcast::<Error>() {
+            Ok(outside) => return outside,
+            Err(error) => error,
+        };
         let message = format!("could not read {} of table {table}", root.display());
         if error.kind() == std::io::ErrorKind::NotFound {
             return Error::not_found(message)

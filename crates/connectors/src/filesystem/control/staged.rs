@@ -18,8 +18,10 @@ use std::path::{Path, PathBuf};
 
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{Fate, Settlement};
+use weir_types::{Error, Result};
 
 use super::parts::{Settled, gone_is_fine, settle_directory};
+use crate::bounds::Bounds;
 
 /// The directory, within a table's, in which partitions' files wait.
 pub const STAGED: &str = ".staged";
@@ -56,6 +58,26 @@ pub fn create_in<T>(directory: &Path, create: impl Fn() -> io::Result<T>) -> io:
     }
     weir_durable::create_directories(directory)?;
     create()
+}
+
+/// Holds every place that a decision about a table may write to against its roots.
+pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Result<()> {
+    let root = table.join(STAGED);
+    bounds.check(table).and_then(|()| bounds.check(&root))?;
+    if bounds.is_everywhere() || !root.is_dir() {
+        return Ok(());
+    }
+    let unlisted = |error| Error::io(format!("cannot look into {}", root.display()), &error);
+    let mut directories = Vec::new();
+    below(&root, &mut directories).map_err(unlisted)?;
+    for directory in &directories {
+        let target = table.join(directory.strip_prefix(&root).unwrap_or(directory));
+        bounds.check(&target)?;
+        let names = names(directory).map_err(unlisted)?;
+        let mut due = names.iter().filter_map(|name| parse_due(uid_of(family), name));
+        due.try_for_each(|(_, mark)| bounds.check(&target.join(mark)))?;
+    }
+    Ok(())
 }
 
 /// Carries out a decision about the partitions of a table. Carrying it out again changes nothing.

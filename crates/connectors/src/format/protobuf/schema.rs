@@ -1,10 +1,11 @@
 //! Where a table's message is defined: in the text of a `.proto` file, in such a file, or in a set of descriptors that a compiler has made.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use prost_reflect::{DescriptorPool, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
+use weir_connector_control::bounds::Bounds;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -53,7 +54,7 @@ fn pool(spec: &ConnectorSpec) -> Result<DescriptorPool> {
                 Error::invalid(format!("option '{TEXT}' is no definition of messages")).with_detail(error.to_string())
             })
         }
-        (None, Some(path)) => from_file(Path::new(path.strip_prefix("file://").unwrap_or(path)), compiled),
+        (None, Some(path)) => from_file(Path::new(path.strip_prefix("file://").unwrap_or(path)), &Bounds::of(spec), compiled),
         _ => Err(Error::invalid(format!("format 'protobuf' needs one of the options '{FILE}' and '{TEXT}'")).with_hint(
             "There are no Java classes here: name the .proto file that defines the message, or a descriptor set of it, or write its text.",
         )),
@@ -62,6 +63,7 @@ fn pool(spec: &ConnectorSpec) -> Result<DescriptorPool> {
 
 fn from_file(
     path: &Path,
+    bounds: &Bounds,
     compiled: impl Fn(&str, ChainFileResolver) -> Result<DescriptorPool, protox::Error>,
 ) -> Result<DescriptorPool> {
     let bytes = std::fs::read(path).map_err(|error| match error.kind() {
@@ -84,10 +86,20 @@ fn from_file(
     let text = String::from_utf8(bytes).map_err(|error| refused(&error))?;
     resolver.add(Named(name.clone(), text));
     for folder in path.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()).take(8) {
-        resolver.add(protox::file::IncludeFileResolver::new(folder.to_path_buf()));
+        resolver.add(Folder(folder.to_path_buf(), bounds.clone()));
     }
     resolver.add(GoogleFileResolver::new());
     compiled(&name, resolver).map_err(|error| refused(&error))
+}
+
+/// The files of a folder, as far as they lie below the table's roots.
+struct Folder(PathBuf, Bounds);
+
+impl FileResolver for Folder {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        self.1.check(&self.0.join(name)).map_err(|_| protox::Error::file_not_found(name))?;
+        protox::file::IncludeFileResolver::new(self.0.clone()).open_file(name)
+    }
 }
 
 /// The text of an option.

@@ -87,6 +87,7 @@ impl Control for Kafka {
 
 /// The brokers of a table. Whoever submits a job waits for them for less than Kafka's own minute; what a job needs is asked again.
 fn client(table: &ConnectorSpec) -> Result<Client> {
+    crate::bounds::check(table)?;
     let mut properties = properties(&crate::secrets::resolved(table)?);
     properties.entry("default.api.timeout.ms".to_owned()).or_insert_with(|| "15000".to_owned());
     Ok(Client::new(Config::from_properties(&properties)?))
