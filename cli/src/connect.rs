@@ -1,6 +1,7 @@
 //! Where the cluster is, and connections to it.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -10,10 +11,12 @@ use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_service::units::TimeSpan;
 use weir_store_client::StoreClient;
+use weir_types::access::Secret;
 use weir_types::{Code, Error, Result};
 
 use crate::args::Global;
 use crate::cluster::file::ClusterFile;
+use crate::login::{self, Login};
 
 /// How long a server may take to say what it is.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,18 +41,25 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The JobManager's API.
 pub(crate) type JobManager = ClientClient<Channel>;
 
-/// Says whom this process trusts: the CA that is named, else that of the local cluster, if that is the one which is meant.
+/// Says whom this process trusts, and who it is: see [`login`].
 ///
 /// # Errors
-/// If the CA's file cannot be read.
+/// If the file of the CA or of the token cannot be read.
 pub(crate) fn install(global: &Global) -> Result<()> {
-    let is_local = global.jobmanager.is_none() && global.store.is_none() && ClusterFile::path(&global.dir).exists();
-    let local = Some(ClusterFile::security(&global.dir).ca()).filter(|ca| is_local && ca.exists());
-    let credentials = match global.ca.as_ref().or(local.as_ref()) {
-        Some(ca) => Credentials::trusting(ca)?,
-        None => Credentials::NONE,
-    };
-    credentials.install();
+    let Login { ca, token } = login::find(global)?;
+    install_with(ca.as_deref(), token.as_ref())
+}
+
+/// The same with these.
+///
+/// # Errors
+/// If the CA's file cannot be read, or the token cannot be one.
+pub(crate) fn install_with(ca: Option<&Path>, token: Option<&Secret>) -> Result<()> {
+    let credentials = ca.map_or(Ok(Credentials::NONE), Credentials::trusting)?;
+    match token {
+        Some(token) => credentials.with_token(token.reveal())?.install(),
+        None => credentials.install(),
+    }
     Ok(())
 }
 
@@ -305,7 +315,7 @@ pub(crate) async fn http_get(address: &str, path: &str) -> Option<String> {
 }
 
 /// `HOST:PORT` of an address that may have been copied as a URL.
-fn host_port(address: &str) -> &str {
+pub(crate) fn host_port(address: &str) -> &str {
     let address = address.trim();
     address.strip_prefix("http://").unwrap_or(address).trim_end_matches('/')
 }

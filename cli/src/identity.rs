@@ -136,7 +136,8 @@ fn given(name: &Option<String>) -> Option<&String> {
     name.as_ref().filter(|name| !name.is_empty())
 }
 
-fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+/// Where the configuration file is, if nobody names one.
+pub(crate) fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let set = |name: &str| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let directory = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")))?;
     Some(directory.join("weir").join("config.toml"))

@@ -5,6 +5,7 @@ mod cluster;
 mod commands;
 mod connect;
 mod identity;
+mod login;
 mod output;
 mod quickstart;
 mod rows;

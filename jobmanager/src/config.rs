@@ -1,5 +1,7 @@
 //! The JobManager's configuration.
 
+mod access;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -7,10 +9,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use weir_net::Security;
+use weir_service::http::Screen;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
 use weir_types::{Error, Result, location};
+
+pub use access::{AccessConfig, OidcConfig};
 
 /// Where the JobManager listens for clients and TaskManagers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,11 +37,21 @@ impl Default for RpcConfig {
 pub struct HttpConfig {
     /// `host:port`; port 0 takes any that is free.
     pub address: String,
+    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    pub hosts: Vec<String>,
+    /// A file with a token that is good for metrics, and for nothing else.
+    pub metrics_token_file: Option<PathBuf>,
+}
+
+impl HttpConfig {
+    pub(crate) fn screen(&self) -> Screen {
+        Screen { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
+    }
 }
 
 impl Default for HttpConfig {
     fn default() -> Self {
-        Self { address: "127.0.0.1:6125".to_owned() }
+        Self { address: "127.0.0.1:6125".to_owned(), hosts: Vec::new(), metrics_token_file: None }
     }
 }
 
@@ -238,6 +253,8 @@ pub struct Config {
     pub quotas: QuotaConfig,
     /// Certificates.
     pub security: Security,
+    /// Logins, paths and secrets.
+    pub access: AccessConfig,
     /// The process's own log.
     pub log: LogConfig,
 }
@@ -255,6 +272,7 @@ impl Default for Config {
             snapshots: SnapshotConfig::default(),
             quotas: QuotaConfig::default(),
             security: Security::default(),
+            access: AccessConfig::default(),
             log: LogConfig::default(),
         }
     }
@@ -290,7 +308,10 @@ impl weir_service::config::Config for Config {
             return Err(Error::invalid("several JobManagers need snapshots.checkpoint_dir")
                 .with_hint("Name a directory that all JobManagers and TaskManagers reach, with --checkpoint-root."));
         }
-        self.snapshot_roots().map(drop)
+        let (checkpoints, savepoints) = self.snapshot_roots()?;
+        let keys = [&self.security.certificate, &self.security.key].into_iter().flatten().map(PathBuf::as_path);
+        let own = [self.data_dir.as_path(), Path::new(&checkpoints), Path::new(&savepoints)];
+        self.access.validate(&own.into_iter().chain(keys).collect::<Vec<_>>())
     }
 }
 

@@ -12,6 +12,7 @@ use weir_store_client::StoreClient;
 use weir_types::ids::Term;
 use weir_types::{Error, Result};
 
+use crate::access::Gate;
 use crate::cluster::founders::Origin;
 use crate::cluster::members::{self, AddressBook, Streams};
 use crate::cluster::metadata::Machine;
@@ -130,16 +131,19 @@ pub async fn run(
     let (rpc, http): (Listener, Listener) = (rpc.into(), http.into());
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
-    let rest = http::router(leader.clone());
-    let rest = tokio::spawn(weir_service::http::serve(http, rest, readiness.clone(), shutdown.clone()));
+    let gate = Gate::new(&config, leader.clone())?;
+    let rest = http::router(gate.clone(), leader.clone(), config.http.screen());
+    let rest =
+        tokio::spawn(weir_service::http::serve(http, rest, config.http.screen(), readiness.clone(), shutdown.clone()));
     let served = async {
         let (node, book) = join_group(&rpc, &config)?;
+        gate.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
         let planner = Planner::new(node.clone());
-        let server = tokio::spawn(rpc::serve(rpc, leader, planner.clone(), members, shutdown.clone()));
+        let server = tokio::spawn(rpc::serve(rpc, gate.clone(), leader, planner.clone(), members, shutdown.clone()));
         let founders = book.founders.clone();
         tokio::spawn(founders.clone().follow(node.status()));
-        let mut leadership = LeadershipLoop { config, node: node.clone(), book, planner, notice, readiness };
+        let mut leadership = LeadershipLoop { config, node: node.clone(), book, planner, gate, notice, readiness };
         let ended = tokio::select! {
             ended = leadership.run(&shutdown) => ended,
             refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
@@ -190,6 +194,7 @@ struct LeadershipLoop {
     node: Node<Machine>,
     book: AddressBook,
     planner: Planner,
+    gate: Gate,
     notice: LeaderNotice,
     readiness: Readiness,
 }
@@ -248,9 +253,9 @@ impl LeadershipLoop {
     async fn lead(&self, term: Term, leadership: Shutdown) -> Result<()> {
         let (events, inbox) = tokio::sync::mpsc::channel(crate::event::QUEUE_MAX);
         let store = StoreClient::connect(&self.config.store_address)?;
-        let (node, planner) = (self.node.clone(), self.planner.clone());
+        let (node, shared) = (self.node.clone(), (self.planner.clone(), self.gate.clone()));
         let recovering =
-            Leader::take_over(self.config.clone(), term, node, store, events.clone(), planner, leadership.clone());
+            Leader::take_over(self.config.clone(), term, node, store, events.clone(), shared, leadership.clone());
         let leader = recovering.await?;
         let (collector, pin_watch) = (leader.collector(), leader.pin_watch());
         let cleaning = leadership.clone();

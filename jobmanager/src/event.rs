@@ -4,14 +4,16 @@ use std::net::IpAddr;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_coordination::leader::{self, Draft, SessionId, Unprepared};
-use weir_coordination::metadata::{Command, Declare, NewJob};
+use weir_coordination::metadata::{AccessChange, Command, Declare, NewJob};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::manifest::Manifest;
 use weir_state::verify::Report;
 use weir_types::Result;
+use weir_types::access::Rights;
 use weir_types::control::{Registration, ToTaskManager};
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 
+use crate::access::Reach;
 use crate::snapshots::import::Examined;
 
 /// Events that may wait for the leader; beyond this, whoever brings one waits.
@@ -69,8 +71,8 @@ pub(crate) enum RefusedRestore {
 #[derive(Debug)]
 pub(crate) enum Request {
     Status(Answer<pb::ClusterStatusReply>),
-    Submit(Box<pb::SubmitRequest>, Answer<pb::SubmitReply>),
-    PlanRestore(Box<pb::SubmitRequest>, Answer<pb::PlanRestoreReply>),
+    Submit(Box<pb::SubmitRequest>, Reach, Answer<pb::SubmitReply>),
+    PlanRestore(Box<pb::SubmitRequest>, Reach, Answer<pb::PlanRestoreReply>),
     Jobs(pb::ListJobsRequest, Answer<pb::ListJobsReply>),
     Job(pb::JobRequest, Answer<pb::JobDetail>),
     /// Subscribes to changes of a job; the number only says that something has changed.
@@ -79,7 +81,8 @@ pub(crate) enum Request {
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
     Rescale(pb::RescaleJobRequest, Answer<pb::RescaleJobReply>),
-    Snapshots(pb::ListSnapshotsRequest, Answer<pb::ListSnapshotsReply>),
+    /// Of the namespaces that these rights let see.
+    Snapshots(pb::ListSnapshotsRequest, Rights, Answer<pb::ListSnapshotsReply>),
     Snapshot(pb::SnapshotRequest, Answer<pb::Snapshot>),
     CancelSnapshot(pb::SnapshotRequest, Answer<pb::Snapshot>),
     Progress(String, Answer<pb::SnapshotProgress>),
@@ -96,4 +99,5 @@ pub(crate) enum Request {
     RemovePolicy(pb::RemovePolicyRequest, Answer<pb::Policy>),
     Policies(pb::ListPoliciesRequest, Answer<pb::ListPoliciesReply>),
     Declare(Box<Declare>, Answer<()>),
+    Access(Box<AccessChange>, Answer<()>),
 }

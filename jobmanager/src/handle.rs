@@ -77,6 +77,11 @@ impl LeaderHandle {
         }
     }
 
+    /// Whether this JobManager leads, as far as it knows without asking.
+    pub(crate) fn leads_here(&self) -> bool {
+        matches!(*self.0.borrow(), Leads::This(..))
+    }
+
     /// Whether the leader that takes these events still leads, as a majority confirms.
     pub(crate) async fn still_leads(&self, leader: &mpsc::Sender<Event>) -> bool {
         let leads = self.0.borrow().clone();

@@ -1,47 +1,75 @@
 //! REST for programs that do not speak gRPC: the same answers as JSON.
 
-use axum::Router;
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::routing::{get, post};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::routing::{MethodRouter, get, post};
+use axum::{Extension, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use weir_access::{Subject, Visit, calls};
+use weir_net::Peer;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::shapes;
-use weir_service::http::HttpError;
+use weir_service::http::{HttpError, Screen};
 use weir_types::Error;
 use weir_types::quota::QuotaLimits;
 
-use crate::event::{Answer, Event, Request};
+use crate::access::Gate;
+use crate::event::{Event, Request};
 use crate::handle::LeaderHandle;
-use crate::identity;
 use crate::rpc::ask;
 
 type Reply = Result<axum::Json<Value>, HttpError>;
 
-/// `/overview`, `/jobs`, `/jobs/{job}`, `/jobs/{job}/checkpoints`, `/snapshots`, `/snapshots/{snapshot}`,
-/// `/snapshots/{snapshot}/explanation`.
-pub(crate) fn router(leader: LeaderHandle) -> Router {
+/// Every route, and the call of the gRPC service that it is one of: the same people may make it.
+pub(crate) fn router(gate: Gate, leader: LeaderHandle, screen: Screen) -> Router {
+    let api = Arc::new(Api { gate, leader, screen });
+    let as_call =
+        |name, route: MethodRouter<Arc<Api>>| route.route_layer(from_fn_with_state((api.clone(), name), admit));
     Router::new()
-        .route("/overview", get(overview))
-        .route("/jobs", get(jobs))
-        .route("/jobs/{job}", get(job))
-        .route("/jobs/{job}/checkpoints", get(checkpoints))
-        .route("/jobs/{job}/savepoints", post(savepoint))
-        .route("/quotas", get(quotas))
-        .route("/snapshots", get(snapshots))
-        .route("/snapshots/{snapshot}", get(snapshot))
-        .route("/snapshots/{snapshot}/explanation", get(explanation))
-        .with_state(leader)
+        .route("/overview", as_call("ListJobs", get(overview)))
+        .route("/jobs", as_call("ListJobs", get(jobs)))
+        .route("/jobs/{job}", as_call("DescribeJob", get(job)))
+        .route("/jobs/{job}/checkpoints", as_call("ListSnapshots", get(checkpoints)))
+        .route("/jobs/{job}/savepoints", as_call("TriggerSnapshot", post(savepoint)))
+        .route("/quotas", as_call("ListQuotas", get(quotas)))
+        .route("/snapshots", as_call("ListSnapshots", get(snapshots)))
+        .route("/snapshots/{snapshot}", as_call("DescribeSnapshot", get(snapshot)))
+        .route("/snapshots/{snapshot}/explanation", as_call("ExplainSnapshot", get(explanation)))
+        .with_state(api)
 }
 
-async fn request<T>(leader: &LeaderHandle, asked: impl FnOnce(Answer<T>) -> Request) -> Result<T, HttpError> {
-    ask(leader, |answer| Event::Request(asked(answer))).await.map_err(HttpError)
+struct Api {
+    gate: Gate,
+    leader: LeaderHandle,
+    screen: Screen,
 }
 
-async fn overview(State(leader): State<LeaderHandle>) -> Reply {
-    let status = request(&leader, Request::Status).await?;
-    let jobs = request(&leader, |to| Request::Jobs(pb::ListJobsRequest::default(), to)).await?.jobs;
+/// Gives a request its [`Visit`], before its body is read.
+async fn admit(
+    State((api, name)): State<(Arc<Api>, &'static str)>,
+    request: axum::extract::Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    let (mut head, body) = request.into_parts();
+    let call = calls::find(calls::CLIENT, name).ok_or_else(|| Error::internal(format!("there is no call {name}")))?;
+    let peer = Peer::of(&head.extensions)?;
+    let visit = weir_access::admit(&api.gate, call, peer, &head.headers).await?;
+    if let Err(error) = api.screen.check(peer, &head.method, &head.headers) {
+        let subject = Subject { target: head.uri.path().to_owned(), ..Subject::default() };
+        return Err(api.gate.refuse(&visit, &subject, error).await.into());
+    }
+    head.extensions.insert(visit);
+    Ok(next.run(axum::extract::Request::from_parts(head, body)).await)
+}
+
+async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
+    let status = ask(&api.leader, |to| Event::Request(Request::Status(to))).await?;
+    let jobs = api.gate.jobs(&visit, pb::ListJobsRequest::default()).await?.jobs;
     let mut states = serde_json::Map::new();
     for job in &jobs {
         let count = states.entry(job.state().as_str_name()).or_insert(json!(0));
@@ -60,14 +88,14 @@ async fn overview(State(leader): State<LeaderHandle>) -> Reply {
     })))
 }
 
-async fn jobs(State(leader): State<LeaderHandle>) -> Reply {
-    let reply = request(&leader, |to| Request::Jobs(pb::ListJobsRequest::default(), to)).await?;
+async fn jobs(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
+    let reply = api.gate.jobs(&visit, pb::ListJobsRequest::default()).await?;
     Ok(axum::Json(json!({ "jobs": reply.jobs.iter().map(shapes::job).collect::<Vec<_>>() })))
 }
 
-async fn job(State(leader): State<LeaderHandle>, Path(job): Path<String>) -> Reply {
+async fn job(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>, Path(job): Path<String>) -> Reply {
     let wanted = pb::JobRequest { job, ..Default::default() };
-    let detail = request(&leader, |to| Request::Job(wanted, to)).await?;
+    let detail = api.gate.ask(&visit, wanted, Request::Job).await?;
     let mut value = detail.summary.as_ref().map(shapes::job).unwrap_or_default();
     value["chains"] = detail.chains.iter().map(shapes::chain).collect();
     value["rows_in"] = json!(detail.rows_in);
@@ -92,7 +120,12 @@ struct Savepoint {
     name: Option<String>,
 }
 
-async fn savepoint(State(leader): State<LeaderHandle>, Path(job): Path<String>, body: Bytes) -> Reply {
+async fn savepoint(
+    State(api): State<Arc<Api>>,
+    Extension(visit): Extension<Visit>,
+    Path(job): Path<String>,
+    body: Bytes,
+) -> Reply {
     let wrong = |error: serde_json::Error| {
         HttpError(Error::invalid("the body is not what a savepoint is asked for with").with_detail(error.to_string()))
     };
@@ -109,13 +142,12 @@ async fn savepoint(State(leader): State<LeaderHandle>, Path(job): Path<String>, 
         name,
         ..Default::default()
     };
-    let wanted = identity::resolve(wanted)?;
-    let taken = request(&leader, |to| Request::Trigger(wanted, to)).await?;
+    let taken = api.gate.ask(&visit, wanted, Request::Trigger).await?;
     Ok(axum::Json(shapes::snapshot(&taken)))
 }
 
-async fn quotas(State(leader): State<LeaderHandle>) -> Reply {
-    let reply = request(&leader, |to| Request::Quotas(pb::ListQuotasRequest::default(), to)).await?;
+async fn quotas(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
+    let reply = api.gate.quotas(&visit, pb::ListQuotasRequest::default()).await?;
     Ok(axum::Json(json!({ "quotas": reply.quotas.iter().map(quota_json).collect::<Vec<_>>() })))
 }
 
@@ -147,31 +179,43 @@ fn quota_json(quota: &pb::Quota) -> Value {
     })
 }
 
-async fn checkpoints(State(leader): State<LeaderHandle>, Path(job): Path<String>) -> Reply {
+async fn checkpoints(
+    State(api): State<Arc<Api>>,
+    Extension(visit): Extension<Visit>,
+    Path(job): Path<String>,
+) -> Reply {
     let wanted = pb::ListSnapshotsRequest { job: Some(job), ..Default::default() };
-    list(&leader, wanted).await
+    list(&api.gate, &visit, wanted).await
 }
 
-async fn snapshots(State(leader): State<LeaderHandle>) -> Reply {
-    list(&leader, pb::ListSnapshotsRequest::default()).await
+async fn snapshots(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
+    list(&api.gate, &visit, pb::ListSnapshotsRequest::default()).await
 }
 
-async fn list(leader: &LeaderHandle, wanted: pb::ListSnapshotsRequest) -> Reply {
-    let reply = request(leader, |to| Request::Snapshots(wanted, to)).await?;
+async fn list(gate: &Gate, visit: &Visit, wanted: pb::ListSnapshotsRequest) -> Reply {
+    let reply = gate.snapshots(visit, wanted).await?;
     Ok(axum::Json(json!({ "snapshots": reply.snapshots.iter().map(shapes::snapshot).collect::<Vec<_>>() })))
 }
 
-async fn snapshot(State(leader): State<LeaderHandle>, Path(snapshot): Path<String>) -> Reply {
-    let snapshot = request(&leader, |to| Request::Snapshot(named(snapshot), to)).await?;
+async fn snapshot(
+    State(api): State<Arc<Api>>,
+    Extension(visit): Extension<Visit>,
+    Path(snapshot): Path<String>,
+) -> Reply {
+    let snapshot = api.gate.ask(&visit, named(snapshot), Request::Snapshot).await?;
     Ok(axum::Json(shapes::snapshot(&snapshot)))
 }
 
-async fn explanation(State(leader): State<LeaderHandle>, Path(snapshot): Path<String>) -> Reply {
-    let explanation = request(&leader, |to| Request::Explain(named(snapshot), to)).await?;
+async fn explanation(
+    State(api): State<Arc<Api>>,
+    Extension(visit): Extension<Visit>,
+    Path(snapshot): Path<String>,
+) -> Reply {
+    let explanation = api.gate.ask(&visit, named(snapshot), Request::Explain).await?;
     Ok(axum::Json(explanation_json(&explanation)))
 }
 
-/// A snapshot of any namespace.
+/// A snapshot of any of the caller's namespaces.
 fn named(snapshot: String) -> pb::SnapshotRequest {
     pb::SnapshotRequest { snapshot, ..pb::SnapshotRequest::default() }
 }

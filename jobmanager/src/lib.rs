@@ -7,12 +7,12 @@
 pub mod config;
 pub mod daemon;
 
+mod access;
 mod cluster;
 mod event;
 mod explain;
 mod handle;
 mod http;
-mod identity;
 mod leader;
 mod planning;
 mod rpc;

@@ -22,6 +22,7 @@ use weir_types::restart::RestartStrategy;
 use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
 
+use crate::access::Reach;
 use crate::cluster::metadata::{Machine, now};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
@@ -156,13 +157,14 @@ pub(crate) async fn new_job(
     store: &StoreClient,
     node: &Node<Machine>,
     request_id: RequestId,
-    request: pb::SubmitRequest,
+    (request, reach): (pb::SubmitRequest, Reach),
     restoring: Option<(Restoring, Roots)>,
     ended: &BTreeSet<JobId>,
 ) -> Result<(NewJob, Vec<String>), Unprepared> {
-    let (id, mut planned, mut graph) = script(planner, &request).await?;
+    let (id, mut planned, mut graph) = script(planner, &request, &reach).await?;
     if graph.has_streams() {
         store.wait_ready(STORE_PATIENCE).await?;
+        reach.check_groups(store, &graph).await?;
     }
     let restoring = match restoring {
         None => None,
@@ -170,6 +172,7 @@ pub(crate) async fn new_job(
             restore::check_streams(store, &restoring).await?;
             let held = restore::read(&restoring, &roots).await?;
             (planned, graph) = planner.fitted(&held, &request, (planned, graph)).await;
+            reach.confine(&mut graph).await?;
             Some((restoring, held))
         }
     };
@@ -183,7 +186,7 @@ pub(crate) async fn new_job(
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
-        let restoring = judged(node, restoring, &request, &planned, &graph);
+        let restoring = judged(node, restoring, (&request, &reach), &planned, &graph)?;
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
         planned.plan.check()?;
         for state in &planned.plan.dropped {
@@ -216,17 +219,19 @@ pub(crate) async fn plan_restore(
     planner: &Planner,
     store: &StoreClient,
     node: &Node<Machine>,
-    request: &pb::SubmitRequest,
+    (request, reach): (&pb::SubmitRequest, &Reach),
     (restoring, roots): (Restoring, Roots),
     ended: &BTreeSet<JobId>,
 ) -> Result<RestorePlan, Unprepared> {
-    let (id, planned, graph) = script(planner, request).await?;
+    let (id, planned, graph) = script(planner, request, reach).await?;
+    reach.check_groups(store, &graph).await?;
     restore::check_streams(store, &restoring).await?;
     let held = restore::read(&restoring, &roots).await?;
-    let (planned, graph) = planner.fitted(&held, request, (planned, graph)).await;
+    let (planned, mut graph) = planner.fitted(&held, request, (planned, graph)).await;
+    reach.confine(&mut graph).await?;
     let sources = sources::enumerate(store, &id, &graph, Names::LookOver(ended), true).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
-    let restoring = judged(node, restoring, request, &planned, &graph);
+    let restoring = judged(node, restoring, (request, reach), &planned, &graph)?;
     Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
 }
 
@@ -234,10 +239,10 @@ pub(crate) async fn plan_restore(
 fn judged(
     node: &Node<Machine>,
     restoring: Restoring,
-    request: &pb::SubmitRequest,
+    (request, reach): (&pb::SubmitRequest, &Reach),
     planned: &Planned,
     graph: &JobGraph,
-) -> Restoring {
+) -> Result<Restoring> {
     let into = Into {
         graph,
         owner: &request.owner,
@@ -245,16 +250,20 @@ fn judged(
         claim: planned.claim_mode,
         allow_duplicates: request.allow_duplicates,
     };
-    node.read(|machine| restoring.judged(now(), &machine.0, into))
+    node.read(|machine| {
+        let restoring = restoring.judged(now(), &machine.0, into);
+        reach.check_restore(&machine.0, &restoring).map(|()| restoring)
+    })
 }
 
 /// The job that a script asks for, under a new id.
-async fn script(planner: &Planner, request: &pb::SubmitRequest) -> Result<(JobId, Planned, JobGraph)> {
+async fn script(planner: &Planner, request: &pb::SubmitRequest, reach: &Reach) -> Result<(JobId, Planned, JobGraph)> {
     let mut planned = planner.plan(request).await?;
-    let graph = planned.graph.take().filter(|_| !planned.is_explain).ok_or_else(|| {
+    let mut graph = planned.graph.take().filter(|_| !planned.is_explain).ok_or_else(|| {
         Error::new(Code::InvalidSql, "the script has nothing to run")
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")
     })?;
     graph.validate()?;
+    reach.confine(&mut graph).await?;
     Ok((JobId::new(uuid::Uuid::new_v4().simple().to_string())?, planned, graph))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use weir_net::Security;
+use weir_service::http::Screen;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_service::{Overrides, Program, ServiceArgs};
@@ -236,11 +237,21 @@ impl LocalCopiesConfig {
 pub struct HttpConfig {
     /// `host:port`; port 0 takes any that is free.
     pub address: String,
+    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    pub hosts: Vec<String>,
+    /// A file with a token that is good for metrics, and for nothing else.
+    pub metrics_token_file: Option<PathBuf>,
+}
+
+impl HttpConfig {
+    pub(crate) fn screen(&self) -> Screen {
+        Screen { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
+    }
 }
 
 impl Default for HttpConfig {
     fn default() -> Self {
-        Self { address: "127.0.0.1:0".to_owned() }
+        Self { address: "127.0.0.1:0".to_owned(), hosts: Vec::new(), metrics_token_file: None }
     }
 }
 

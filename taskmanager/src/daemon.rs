@@ -143,7 +143,14 @@ pub async fn run(
     let readiness = Readiness::new();
     // Exchanges and metrics outlive the control loop, which stops subtasks in order.
     let servers = Shutdown::new();
-    let http = weir_service::http::serve(listeners.http, telemetry.routes(), readiness.clone(), servers.clone());
+    let screen = config.http.screen();
+    let http = weir_service::http::serve(
+        listeners.http,
+        screen.for_monitors(telemetry.routes()),
+        screen,
+        readiness.clone(),
+        servers.clone(),
+    );
     let http = tokio::spawn(http);
     let (plane, token) = (data_plane.clone(), servers.token().clone());
     let exchanges = tokio::spawn(async move { plane.serve(listeners.exchange, token).await });

@@ -1,5 +1,6 @@
 //! The command line, in Flink's manner where Flink has the command.
 
+pub(crate) mod access;
 pub(crate) mod inside;
 pub(crate) mod policy;
 pub(crate) mod quota;
@@ -8,6 +9,7 @@ pub(crate) mod sql;
 
 use std::path::PathBuf;
 
+use access::{AuditArgs, TokenCommand};
 use clap::{Args as ClapArgs, Parser, Subcommand, ValueHint};
 use clap_complete::Shell;
 
@@ -50,6 +52,9 @@ pub(crate) struct Global {
     /// File that says who you are, and in which namespace your jobs are; default: weir/config.toml in $XDG_CONFIG_HOME or ~/.config
     #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_CONFIG", value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
+    /// File with the token that proves who you are, which only you can read; WEIR_TOKEN goes before it, `weir login` after it
+    #[arg(long, help_heading = EVERYWHERE, global = true, env = "WEIR_TOKEN_FILE", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub token_file: Option<PathBuf>,
     /// Print JSON for programs instead of tables for people
     #[arg(long, help_heading = EVERYWHERE, global = true)]
     pub json: bool,
@@ -170,6 +175,17 @@ pub(crate) enum Command {
     /// Reader groups of the stream store
     #[command(subcommand)]
     Group(GroupCommand),
+    /// Keep a token for the cluster: it is asked for, or read from standard input
+    Login,
+    /// Forget the token that is kept for the cluster
+    Logout,
+    /// Show whom the cluster takes you for, and your roles
+    Whoami,
+    /// Tokens that people and programs log in with
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Show who did what, and who was refused
+    Audit(AuditArgs),
     /// Ask servers whether they can do their work, as health checks do; fails unless all can
     Ready {
         /// Their HTTP addresses

@@ -1,5 +1,6 @@
 //! One module per command; each asks a server and prints what it says.
 
+mod access;
 mod cluster;
 mod group;
 mod jobs;
@@ -58,6 +59,11 @@ pub(crate) async fn run(args: Args) -> Result<()> {
         Command::Quota(command) => quota::run(global, command).await,
         Command::Stream(command) => stream::run(global, command).await,
         Command::Group(command) => group::run(global, command).await,
+        Command::Login => access::login(global).await,
+        Command::Logout => access::logout(global),
+        Command::Whoami => access::whoami(global).await,
+        Command::Token(command) => access::token(global, command).await,
+        Command::Audit(args) => access::audit(global, args).await,
         Command::Ready { addresses, wait } => ready::run(global, &addresses, wait).await,
         Command::Quickstart(args) => quickstart::run(global, args).await,
         Command::Completions { shell } => {

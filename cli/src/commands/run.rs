@@ -351,6 +351,7 @@ mod tests {
             ca: None,
             dir: "nowhere".into(),
             config: None,
+            token_file: None,
             json: false,
         };
         assert_eq!(follow(&global, "clicks", true, |_| false).await.unwrap_err().code, Code::NotFound);

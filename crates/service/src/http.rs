@@ -1,6 +1,9 @@
 //! The HTTP side of a process: `/health`, `/ready`, `/metrics`, and whatever routes the binary adds.
 //!
-//! `/health` answers as long as the process lives; `/ready` only while it can do its work.
+//! `/health` answers as long as the process lives; `/ready` only while it can do its work. Both answer everybody; a
+//! [`Screen`] stands before `/metrics`, and the binary puts it before its own routes.
+
+mod screen;
 
 use std::time::Duration;
 
@@ -8,14 +11,15 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use serde_json::json;
 use tokio::sync::watch;
-use weir_net::Listener;
+use weir_net::{Listener, Peer};
 use weir_types::{Code, Error, Result};
 
 use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
+pub use screen::{Screen, bearer};
 
 /// How long open requests may take after shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -66,9 +70,15 @@ struct Common {
 ///
 /// # Errors
 /// `INTERNAL` if metrics cannot be recorded.
-pub async fn serve(listener: impl Into<Listener>, own: Router, readiness: Readiness, shutdown: Shutdown) -> Result<()> {
+pub async fn serve(
+    listener: impl Into<Listener>,
+    own: Router,
+    screen: Screen,
+    readiness: Readiness,
+    shutdown: Shutdown,
+) -> Result<()> {
     let metrics = Metrics::install()?;
-    let app = router(own, metrics.clone(), readiness);
+    let app = router(own, &screen, metrics.clone(), readiness);
     let listener = listener.into();
     metrics::gauge!("weir_secured").set(f64::from(listener.is_secured()));
     let server = weir_net::http::serve(listener, app, shutdown.token().clone());
@@ -87,18 +97,22 @@ pub async fn serve(listener: impl Into<Listener>, own: Router, readiness: Readin
     Ok(())
 }
 
-fn router(own: Router, metrics: Metrics, readiness: Readiness) -> Router {
-    let common = Router::new()
+fn router(own: Router, screen: &Screen, metrics: Metrics, readiness: Readiness) -> Router {
+    let common = Common { metrics, readiness };
+    let metrics = Router::new().route("/metrics", get(scrape)).with_state(common.clone());
+    let open = Router::new()
         .route("/health", get(|| async { Json(json!({ "status": "ok" })) }))
         .route("/ready", get(ready))
-        .route("/metrics", get(scrape))
-        .with_state(Common { metrics, readiness });
-    common.merge(own)
+        .with_state(common);
+    open.merge(screen.for_monitors(metrics)).merge(own)
 }
 
-async fn ready(State(common): State<Common>) -> Response {
+async fn ready(State(common): State<Common>, Extension(peer): Extension<Peer>) -> Response {
     match &*common.readiness.0.borrow() {
         None => Json(json!({ "ready": true })).into_response(),
+        Some(_) if !screen::is_insider(&peer) => {
+            (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false }))).into_response()
+        }
         Some(reason) => {
             (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false, "reason": reason }))).into_response()
         }
@@ -121,7 +135,8 @@ impl From<Error> for HttpError {
 
 impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
-        (status(self.0.code), Json(json!({ "error": self.0 }))).into_response()
+        let challenge = (self.0.code == Code::Unauthenticated).then_some([(header::WWW_AUTHENTICATE, "Bearer")]);
+        (status(self.0.code), challenge, Json(json!({ "error": self.0 }))).into_response()
     }
 }
 
@@ -175,7 +190,7 @@ mod tests {
         let own = Router::new()
             .route("/jobs/x", get(|| async { Err::<(), _>(HttpError(Error::not_found("job \"x\" does not exist"))) }));
         let (readiness, shutdown) = (Readiness::new(), Shutdown::new());
-        let server = tokio::spawn(serve(listener, own, readiness.clone(), shutdown.clone()));
+        let server = tokio::spawn(serve(listener, own, Screen::default(), readiness.clone(), shutdown.clone()));
 
         assert!(fetch(address, "/health").await.ends_with("{\"status\":\"ok\"}"));
         let waiting = fetch(address, "/ready").await;

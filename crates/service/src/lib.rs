@@ -33,13 +33,13 @@ pub mod log;
 pub mod metrics;
 pub mod net;
 pub mod report;
+pub mod rotate;
 pub mod runtime;
 pub mod shutdown;
 pub mod units;
 
 mod quiet;
 mod recall;
-mod rotate;
 
 pub use config::{Overrides, Program, ServiceArgs};
 pub use shutdown::Shutdown;

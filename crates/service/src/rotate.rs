@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 /// A cloneable writer of one rotating file.
 #[derive(Clone)]
-pub(crate) struct RotatingFile(Arc<Mutex<Inner>>);
+pub struct RotatingFile(Arc<Mutex<Inner>>);
 
 struct Inner {
     path: PathBuf,
@@ -26,7 +26,10 @@ struct Inner {
 
 impl RotatingFile {
     /// Opens `path` for appending.
-    pub(crate) fn open(path: PathBuf, bytes_max: u64, files_max: usize) -> io::Result<Self> {
+    ///
+    /// # Errors
+    /// Whatever the operating system says.
+    pub fn open(path: PathBuf, bytes_max: u64, files_max: usize) -> io::Result<Self> {
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
         let written = file.metadata()?.len();
         Ok(Self(Arc::new(Mutex::new(Inner { path, file, written, bytes_max, files_max: files_max.max(1) }))))

@@ -14,6 +14,8 @@ use tonic::service::interceptor::InterceptedService;
 use weir_net::{Channel, Credentials, Dial, Whom};
 use weir_proto::convert::store::{cut_to_pb, format_to_pb, list_from_pb};
 use weir_proto::list::List;
+use weir_proto::pb::access::v1::Keyring;
+use weir_proto::pb::access::v1::keyrings_client::KeyringsClient;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::streams_client::StreamsClient;
 use weir_proto::{from_status, pb::common::v1 as common};
@@ -87,7 +89,11 @@ impl StoreClient {
     /// # Errors
     /// `INVALID_ARGUMENT` if the address is malformed.
     pub fn of(address: &StoreAddress) -> Result<Self> {
-        Self::connect(&address.address)?.only(address.id.as_ref())
+        let credentials = match &address.token {
+            Some(token) => Credentials::own().with_token(token.reveal())?,
+            None => Credentials::own(),
+        };
+        Self::connect_as(&address.address, credentials)?.only(address.id.as_ref())
     }
 
     /// A client for this store only: another one that answers in its place refuses every call as `UNAVAILABLE`. One that was
@@ -129,6 +135,15 @@ impl StoreClient {
         StreamsClient::new(Calls::new(self.channel.clone(), self.authority.clone()))
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    /// Tells the store who may come in, as a leading JobManager does.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED` for others; `FENCED`, `UNAVAILABLE`.
+    pub async fn set_keyring(&self, json: String) -> Result<()> {
+        let mut keyrings = KeyringsClient::new(Calls::new(self.channel.clone(), self.authority.clone()));
+        call(keyrings.set_keyring(Keyring { json })).await.map(drop)
     }
 
     /// Waits until the store answers, for `patience` at most.

@@ -2,6 +2,7 @@
 
 pub mod configuration;
 pub mod disk;
+pub mod issuer;
 pub mod kafka;
 pub mod network;
 pub mod port;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use weir_coordination::leader::{self, Event as Decide};
-use weir_coordination::metadata::{Command, DeletedRecord, Deleter, Deletion, Reply, SnapshotEntry, State};
+use weir_coordination::metadata::{Command, Deleter, Deletion, Reply, SnapshotEntry, State};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::failpoint;
+use weir_types::access::Rights;
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::snapshot::{SnapshotKind, SnapshotState};
 use weir_types::time::Millis;
@@ -21,11 +22,17 @@ use crate::snapshots::storage::{self, is_link};
 const STATES: [&str; 7] = ["QUEUED", "IN_PROGRESS", "COMPLETED", "DAMAGED", "UNRESTORABLE", "FAILED", "DELETING"];
 
 impl Leader {
-    pub(super) fn snapshots_view(&self, request: &pb::ListSnapshotsRequest) -> Result<pb::ListSnapshotsReply> {
+    pub(super) fn snapshots_view(
+        &self,
+        request: &pb::ListSnapshotsRequest,
+        rights: &Rights,
+    ) -> Result<pb::ListSnapshotsReply> {
         let namespace = request.namespace.as_deref();
         let job = request.job.as_deref().filter(|job| !job.is_empty());
         let runs = |job: &str| {
-            self.state(|state| state.find_runs(job, namespace).map(|jobs| jobs.into_iter().cloned().collect()))
+            self.state(|state| {
+                state.find_runs_as(rights, job, namespace).map(|jobs| jobs.into_iter().cloned().collect())
+            })
         };
         let jobs: Option<BTreeSet<JobId>> = job.map(runs).transpose()?;
         let states = request.states.iter().map(|state| parse_state(state)).collect::<Result<Vec<_>>>()?;
@@ -42,6 +49,7 @@ impl Leader {
                 }
                 && is(request.owner.as_deref(), &entry.owner)
                 && is(namespace, &entry.namespace)
+                && rights.sees(&entry.namespace)
                 && request.labels.iter().all(|(key, value)| entry.annotations.labels.get(key) == Some(value))
                 && request.since_ms.is_none_or(|since| entry.triggered_at.0 >= since)
                 && request.until_ms.is_none_or(|until| entry.triggered_at.0 < until)
@@ -239,13 +247,7 @@ fn check_no_link(directory: Option<&str>) -> Result<()> {
 /// The entry that a user means; if it was deleted, the error says when and by whom.
 pub(super) fn find<'a>(state: &'a State, text: &str, namespace: Option<&str>) -> Result<&'a SnapshotEntry> {
     state.find_snapshot(text, namespace).map_err(|error| {
-        let mut deleted = state.retention.deleted.iter().rev();
-        let directory = text.trim_end_matches('/');
-        let named = |record: &DeletedRecord| {
-            record.name.as_deref() == Some(text) && namespace.is_none_or(|namespace| record.namespace == namespace)
-        };
-        let record =
-            deleted.find(|record| record.snapshot.as_str() == text || record.directory == directory || named(record));
+        let record = state.retention.deleted.iter().rev().find(|record| record.is_called(text, namespace));
         match record.filter(|_| error.code == Code::NotFound) {
             Some(record) => Error::not_found(format!("snapshot {} was deleted", record.snapshot))
                 .with_detail(deletion_text(&record.deletion))

@@ -32,7 +32,10 @@ impl Leader {
             Effect::VerificationEnded(snapshot, result) => self.answer_verification(&snapshot, result),
             Effect::RestoreRefused(restore, error) => self.answer_refused_restore(restore, error),
             Effect::JobChanged(job) => self.on_job_changed(&job),
-            Effect::JobOver(job) => drop(self.watches.remove(&job)),
+            Effect::JobOver(job) => {
+                self.watches.remove(&job);
+                self.gate.tell_store();
+            }
             Effect::SnapshotEnded(snapshot) => {
                 self.copying.remove(&snapshot);
                 self.answer_settled(&snapshot);

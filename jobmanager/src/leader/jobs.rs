@@ -13,6 +13,7 @@ use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, StopMode};
 use weir_types::{Code, Error, Result, location};
 
 use super::{Leader, Then, answer};
+use crate::access::{self, Reach};
 use crate::event::{Answer, Event, RefusedRestore, Request};
 use crate::planning;
 
@@ -32,8 +33,8 @@ impl Leader {
     pub(super) fn on_request(&mut self, request: Request) {
         match request {
             Request::Status(to) => answer(to, Ok(self.status_view())),
-            Request::Submit(request, to) => self.submit(*request, to),
-            Request::PlanRestore(request, to) => self.plan_restore(*request, to),
+            Request::Submit(request, reach, to) => self.submit(*request, reach, to),
+            Request::PlanRestore(request, reach, to) => self.plan_restore(*request, reach, to),
             Request::Jobs(request, to) => answer(to, Ok(self.jobs_view(&request))),
             Request::Job(wanted, to) => answer(to, self.wanted(&wanted).and_then(|job| self.job_view(&job))),
             Request::Watch(wanted, to) => answer(to, self.wanted(&wanted).map(|job| self.watch(job))),
@@ -44,7 +45,7 @@ impl Leader {
             Request::Trigger(request, to) => self.trigger(request, to),
             Request::Stop(request, to) => self.stop(request, to),
             Request::Rescale(request, to) => self.rescale(&request, to),
-            Request::Snapshots(request, to) => answer(to, self.snapshots_view(&request)),
+            Request::Snapshots(request, rights, to) => answer(to, self.snapshots_view(&request, &rights)),
             Request::Explain(wanted, to) => self.explain(&wanted, to),
             Request::Snapshot(wanted, to) => answer(to, self.describe_snapshot(&wanted)),
             Request::CancelSnapshot(wanted, to) => {
@@ -66,7 +67,8 @@ impl Leader {
             Request::SetPolicy(request, to) => self.set_policy(request, to),
             Request::RemovePolicy(request, to) => self.remove_policy(request, to),
             Request::Policies(request, to) => answer(to, self.policies_view(&request)),
-            Request::Declare(declare, to) => self.declare(*declare, to),
+            Request::Declare(declare, to) => self.commit(Command::Declare(declare), Then::Done(to)),
+            Request::Access(change, to) => self.commit(Command::Access(change), Then::Done(to)),
         }
     }
 
@@ -86,7 +88,7 @@ impl Leader {
         Ok(job)
     }
 
-    fn submit(&mut self, request: pb::SubmitRequest, to: Answer<pb::SubmitReply>) {
+    fn submit(&mut self, request: pb::SubmitRequest, reach: Reach, to: Answer<pb::SubmitReply>) {
         let id = match request_id(&request.request_id) {
             Ok(id) => id,
             Err(error) => return answer(to, Err(error)),
@@ -111,7 +113,7 @@ impl Leader {
         let ended = self.ended_jobs();
         let snapshot = restore.as_ref().and_then(|(restore, _)| restore.record.snapshot.clone());
         self.work(async move {
-            match planning::new_job(&planner, &store, &node, id.clone(), request, restore, &ended).await {
+            match planning::new_job(&planner, &store, &node, id.clone(), (request, reach), restore, &ended).await {
                 Ok((job, warnings)) => {
                     Event::Planned { request: id, answer: to, planned: Ok((Box::new(job), warnings)) }
                 }
@@ -137,7 +139,8 @@ impl Leader {
                 self.commit(Command::CreateJob(job), Then::Submitted(request, id, warnings, to));
             }
             Err(error) => {
-                tracing::info!(code = %error.code, %error, "refused a script");
+                let (code, detail) = (error.code, error.detail.as_deref());
+                tracing::info!(%code, error = access::for_others(&error), detail, "refused a script");
                 for waiting in self.planning.remove(&request).unwrap_or_default().waiting {
                     answer(waiting, Err(error.clone()));
                 }
@@ -165,6 +168,7 @@ impl Leader {
         match &result {
             Ok(reply) => {
                 tracing::info!(%job, name = reply.name, "job accepted");
+                self.gate.tell_store();
                 failpoint::reach("job.accepted");
             }
             Err(error) => tracing::warn!(%job, code = %error.code, %error, "job refused"),

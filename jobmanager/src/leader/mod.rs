@@ -12,7 +12,6 @@
 mod catalogue;
 mod clock;
 mod commits;
-mod declared;
 mod effects;
 mod explain;
 mod imports;
@@ -45,6 +44,7 @@ use weir_types::Result;
 use weir_types::ids::{ClusterId, JobId, RequestId, SnapshotId, TaskManagerId, Term};
 use weir_types::quota::QuotaLevel;
 
+use crate::access::Gate;
 use crate::cluster::metadata::{self, Machine};
 use crate::config::Config;
 use crate::event::{Answer, Event, RefusedRestore};
@@ -76,8 +76,8 @@ enum Then {
     PolicyRemoved(RequestId, QuotaLevel, Box<pb::Policy>, Answer<pb::Policy>),
     /// The limits of a level are set.
     QuotaSet(RequestId, QuotaLevel, Answer<pb::SetQuotaReply>),
-    /// Something is declared for all scripts, or no more.
-    Declared(Answer<()>),
+    /// Nothing but that somebody is told.
+    Done(Answer<()>),
 }
 
 /// A JobManager that leads; see the module's documentation.
@@ -90,6 +90,7 @@ pub(crate) struct Leader {
     node: Node<Machine>,
     store: StoreClient,
     planner: Planner,
+    gate: Gate,
     events: mpsc::Sender<Event>,
     /// Requested when another JobManager leads, or this one ends: work in progress is given up.
     leadership: Shutdown,
@@ -262,7 +263,7 @@ impl Leader {
             Then::Core(then) => self.tell(leader::Event::Committed(then, reply)),
             Then::Submitted(request, job, warnings, to) => self.on_submitted(&request, &job, warnings, reply, to),
             Then::QuotaSet(_, level, to) => self.on_quota_set(&level, reply, to),
-            Then::Declared(to) => Self::on_declared(reply, to),
+            Then::Done(to) => answer(to, reply.map(drop)),
             Then::Marked(snapshot, answer) => self.on_marked_deleted(snapshot, reply, answer),
             Then::Annotated(snapshot, to) => answer(to, reply.and_then(|_| self.snapshot_view(&snapshot))),
             Then::PolicySet(_, level, to) => self.on_policy_set(&level, reply, to),

@@ -9,6 +9,7 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::{Error, Result};
 
 use super::{Leader, answer};
+use crate::access::Reach;
 use crate::event::{Answer, Event, RefusedRestore};
 use crate::planning;
 use crate::snapshots::roots::Roots;
@@ -34,7 +35,7 @@ impl Leader {
     }
 
     /// Answers with what a restore would do, and does nothing.
-    pub(super) fn plan_restore(&self, request: pb::SubmitRequest, to: Answer<pb::PlanRestoreReply>) {
+    pub(super) fn plan_restore(&self, request: pb::SubmitRequest, reach: Reach, to: Answer<pb::PlanRestoreReply>) {
         let restoring = match self.restoring(&request) {
             Ok(Some(restoring)) => restoring,
             Ok(None) => return answer(to, Err(Error::invalid("there is no snapshot to plan the restore of"))),
@@ -43,7 +44,7 @@ impl Leader {
         let (planner, store, node) = (self.planner.clone(), self.store.clone(), self.node.clone());
         let (ended, snapshot) = (self.ended_jobs(), restoring.0.record.snapshot.clone());
         self.work(async move {
-            let plan = planning::plan_restore(&planner, &store, &node, &request, restoring, &ended).await;
+            let plan = planning::plan_restore(&planner, &store, &node, (&request, &reach), restoring, &ended).await;
             let reply = plan.and_then(|plan| {
                 let json = serde_json::to_string(&plan);
                 let json =

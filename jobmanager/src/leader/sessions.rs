@@ -87,9 +87,10 @@ impl Leader {
     }
 
     /// Says something to a TaskManager. One that does not listen any more is away.
-    pub(super) fn send(&mut self, to: &TaskManagerId, session: SessionId, message: ToTaskManager) {
+    pub(super) fn send(&mut self, to: &TaskManagerId, session: SessionId, mut message: ToTaskManager) {
         let Some(open) = self.sessions.get(to).filter(|open| open.id == session) else { return };
-        if let ToTaskManager::Deploy(deployment) = &message {
+        if let ToTaskManager::Deploy(deployment) = &mut message {
+            deployment.store_address.token = self.gate.token_of(&deployment.job);
             self.hosts.note(&deployment.job, &deployment.placements);
         }
         if open.outbound.try_send(message).is_err() {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use weir_access::tokens;
 use weir_coordination::leader::{Config as CoreConfig, Core, Event as Decide, Idleness};
-use weir_coordination::metadata::{Command, RULES};
+use weir_coordination::metadata::{AccessChange, Command, RULES};
 use weir_coordination::scheduler::Config as SchedulerConfig;
 use weir_replication::Node;
 use weir_service::Shutdown;
@@ -18,6 +19,7 @@ use weir_types::{Error, Result};
 use super::Leader;
 use super::clock::Clock;
 use super::commits::Commits;
+use crate::access::Gate;
 use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
 use crate::event::Event;
@@ -40,7 +42,7 @@ impl Leader {
         node: Node<Machine>,
         store: StoreClient,
         events: mpsc::Sender<Event>,
-        planner: Planner,
+        (planner, gate): (Planner, Gate),
         leadership: Shutdown,
     ) -> Result<Self> {
         let (checkpoint_root, savepoint_root) = config.snapshot_roots()?;
@@ -54,12 +56,25 @@ impl Leader {
         moved::follow(&node, [&checkpoint_root, &savepoint_root]).await?;
         // From its first command on, the store takes none of an earlier leader.
         let store = store.leading(&cluster, term)?;
+        if config.security.is_on() {
+            if node.read(|machine| machine.0.access.job_key.is_none()) {
+                propose(&node, &Command::Access(Box::new(AccessChange::UseJobKey(tokens::draw()?)))).await??;
+            }
+            let (gate, store, leadership) = (gate.clone(), store.clone(), leadership.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = leadership.requested() => {}
+                    () = gate.keep_store_told(&store) => {}
+                }
+            });
+        }
         let core = core_config(&config, checkpoint_root.clone(), savepoint_root.clone());
         let mut leader = Self {
             core: Core::new(core, cluster.clone(), term, uuid::Uuid::new_v4().as_u128()),
             untold: VecDeque::new(),
             is_telling: false,
             planner,
+            gate,
             leadership,
             checkpoint_root,
             savepoint_root,

@@ -7,7 +7,8 @@ use futures::Stream;
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
-use weir_proto::pb::access::v1 as access;
+use weir_access::Visit;
+use weir_proto::pb::access::v1 as logins;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
 use weir_service::Shutdown;
@@ -15,11 +16,11 @@ use weir_types::job::JobState;
 use weir_types::{Error, Result};
 
 use super::statements::{Replies, Statements};
-use super::{ask, status};
+use super::{ask, status, tokens};
+use crate::access::{self, Gate, Made, Reach};
 use crate::cluster::members;
 use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::LeaderHandle;
-use crate::identity::{self, Claim};
 use crate::planning::Planner;
 
 /// Changes of a watched job within this time are shown as one.
@@ -28,26 +29,37 @@ const COALESCE: Duration = Duration::from_millis(50);
 const PART_BYTES: usize = 1 << 20;
 
 pub(super) struct Service {
-    leader: LeaderHandle,
-    planner: Planner,
-    members: members::Service,
-    statements: Statements,
-    shutdown: Shutdown,
+    pub(super) gate: Gate,
+    pub(super) leader: LeaderHandle,
+    pub(super) planner: Planner,
+    pub(super) members: members::Service,
+    pub(super) statements: Statements,
+    pub(super) shutdown: Shutdown,
 }
 
 impl Service {
-    pub(super) fn new(
-        leader: LeaderHandle,
-        planner: Planner,
-        members: members::Service,
-        statements: Statements,
-        shutdown: Shutdown,
-    ) -> Self {
-        Self { leader, planner, members, statements, shutdown }
+    /// Asks the leader for what the caller may have.
+    async fn ask<R: access::Request, T: Made>(
+        &self,
+        request: Request<R>,
+        asked: impl FnOnce(R, Answer<T>) -> Asked + Send + 'static,
+    ) -> Result<Response<T>, Status> {
+        let (visit, request) = visited(request)?;
+        reply(self.gate.ask(&visit, request, asked).await)
     }
 
-    async fn ask<T>(&self, asked: impl FnOnce(Answer<T>) -> Asked) -> Result<Response<T>, Status> {
-        ask(&self.leader, |answer| Event::Request(asked(answer))).await.map(Response::new).map_err(status)
+    /// The same for a script, which is to touch no more than the caller may.
+    async fn ask_to_plan<T: Made>(
+        &self,
+        request: Request<pb::SubmitRequest>,
+        asked: fn(Box<pb::SubmitRequest>, Reach, Answer<T>) -> Asked,
+    ) -> Result<Response<T>, Status> {
+        let (gate, visit) = (self.gate.clone(), Visit::of(&request).map_err(status)?);
+        self.ask(request, move |request, answer| {
+            let reach = gate.reach(&visit, &request.namespace);
+            asked(Box::new(request), reach, answer)
+        })
+        .await
     }
 }
 
@@ -60,11 +72,13 @@ impl Client for Service {
         &self,
         _request: Request<pb::ClusterStatusRequest>,
     ) -> Result<Response<pb::ClusterStatusReply>, Status> {
-        self.ask(Asked::Status).await
+        reply(ask(&self.leader, |answer| Event::Request(Asked::Status(answer))).await)
     }
 
     async fn explain(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::ExplainReply>, Status> {
-        let planned = self.planner.plan(request.get_ref()).await.map_err(status)?;
+        let (visit, mut request) = visited(request)?;
+        self.gate.admit(&visit, &mut request).await.map_err(status)?;
+        let planned = self.planner.plan(&request).await.map_err(status)?;
         Ok(Response::new(pb::ExplainReply {
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),
@@ -73,14 +87,14 @@ impl Client for Service {
     }
 
     async fn submit(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::SubmitReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Submit(Box::new(request), answer)).await
+        self.ask_to_plan(request, Asked::Submit).await
     }
 
     type ExecuteStream = Replies;
 
     async fn execute(&self, request: Request<pb::ExecuteRequest>) -> Result<Response<Replies>, Status> {
-        let replies = self.statements.execute(known(request)?).await.map_err(status)?;
+        let (visit, request) = visited(request)?;
+        let replies = self.statements.execute(visit, request).await.map_err(status)?;
         let shutdown = self.shutdown.clone();
         let replies = futures::StreamExt::take_until(replies, async move { shutdown.requested().await });
         Ok(Response::new(Box::pin(replies)))
@@ -90,26 +104,22 @@ impl Client for Service {
         &self,
         request: Request<pb::SubmitRequest>,
     ) -> Result<Response<pb::PlanRestoreReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::PlanRestore(Box::new(request), answer)).await
+        self.ask_to_plan(request, Asked::PlanRestore).await
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Jobs(request, answer)).await
+        let (visit, request) = visited(request)?;
+        reply(self.gate.jobs(&visit, request).await)
     }
 
     async fn describe_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Job(request, answer)).await
+        self.ask(request, Asked::Job).await
     }
 
     type WatchJobStream = Details;
 
     async fn watch_job(&self, request: Request<pb::JobRequest>) -> Result<Response<Details>, Status> {
-        let request = known(request)?;
-        let (job, changes) =
-            ask(&self.leader, |answer| Event::Request(Asked::Watch(request, answer))).await.map_err(status)?;
+        let (job, changes) = self.ask(request, Asked::Watch).await?.into_inner();
         let watched =
             Watched { leader: self.leader.clone(), job: job.to_string(), changes, shown: false, ended: false };
         let details = futures::stream::unfold(watched, Watched::next);
@@ -119,37 +129,33 @@ impl Client for Service {
     }
 
     async fn cancel_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Cancel(request, answer)).await
+        self.ask(request, Asked::Cancel).await
     }
 
     async fn trigger_snapshot(
         &self,
         request: Request<pb::TriggerSnapshotRequest>,
     ) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Trigger(request, answer)).await
+        self.ask(request, Asked::Trigger).await
     }
 
     async fn stop_job(&self, request: Request<pb::StopJobRequest>) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Stop(request, answer)).await
+        self.ask(request, Asked::Stop).await
     }
 
     async fn rescale_job(
         &self,
         request: Request<pb::RescaleJobRequest>,
     ) -> Result<Response<pb::RescaleJobReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Rescale(request, answer)).await
+        self.ask(request, Asked::Rescale).await
     }
 
     async fn list_snapshots(
         &self,
         request: Request<pb::ListSnapshotsRequest>,
     ) -> Result<Response<pb::ListSnapshotsReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Snapshots(request, answer)).await
+        let (visit, request) = visited(request)?;
+        reply(self.gate.snapshots(&visit, request).await)
     }
 
     type StreamSnapshotsStream = Listing;
@@ -160,163 +166,158 @@ impl Client for Service {
     }
 
     async fn describe_snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Snapshot(request, answer)).await
+        self.ask(request, Asked::Snapshot).await
     }
 
     async fn explain_snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<pb::SnapshotExplanation>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Explain(request, answer)).await
+        self.ask(request, Asked::Explain).await
     }
 
     async fn cancel_snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::CancelSnapshot(request, answer)).await
+        self.ask(request, Asked::CancelSnapshot).await
     }
 
     async fn describe_request(
         &self,
         request: Request<pb::RequestRef>,
     ) -> Result<Response<pb::SnapshotProgress>, Status> {
-        self.ask(|answer| Asked::Progress(request.into_inner().request_id, answer)).await
+        self.ask(request, |request, answer| Asked::Progress(request.request_id, answer)).await
     }
 
     async fn set_quota(&self, request: Request<pb::SetQuotaRequest>) -> Result<Response<pb::SetQuotaReply>, Status> {
-        self.ask(|answer| Asked::SetQuota(request.into_inner(), answer)).await
+        self.ask(request, Asked::SetQuota).await
     }
 
     async fn list_quotas(
         &self,
         request: Request<pb::ListQuotasRequest>,
     ) -> Result<Response<pb::ListQuotasReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Quotas(request, answer)).await
+        let (visit, request) = visited(request)?;
+        reply(self.gate.quotas(&visit, request).await)
     }
 
     async fn verify_snapshot(
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<pb::VerifySnapshotReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Verify(request, answer)).await
+        self.ask(request, Asked::Verify).await
     }
 
     async fn delete_snapshot(
         &self,
         request: Request<pb::DeleteSnapshotRequest>,
     ) -> Result<Response<pb::DeleteSnapshotReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Delete(request, answer)).await
+        self.ask(request, Asked::Delete).await
     }
 
     async fn import_snapshot(
         &self,
         request: Request<pb::ImportSnapshotRequest>,
     ) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Import(request, answer)).await
+        self.ask(request, Asked::Import).await
     }
 
     async fn annotate_snapshot(
         &self,
         request: Request<pb::AnnotateSnapshotRequest>,
     ) -> Result<Response<pb::Snapshot>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Annotate(request, answer)).await
+        self.ask(request, Asked::Annotate).await
     }
 
     async fn list_deleted(
         &self,
         request: Request<pb::ListDeletedRequest>,
     ) -> Result<Response<pb::ListDeletedReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Deleted(request, answer)).await
+        let (visit, request) = visited(request)?;
+        reply(self.gate.deleted(&visit, request).await)
     }
 
     async fn collect_garbage(
         &self,
         request: Request<pb::CollectGarbageRequest>,
     ) -> Result<Response<pb::CollectGarbageReply>, Status> {
-        self.ask(|answer| Asked::Collect(request.into_inner(), answer)).await
+        self.ask(request, Asked::Collect).await
     }
 
     async fn set_policy(&self, request: Request<pb::SetPolicyRequest>) -> Result<Response<pb::Policy>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::SetPolicy(request, answer)).await
+        self.ask(request, Asked::SetPolicy).await
     }
 
     async fn remove_policy(&self, request: Request<pb::RemovePolicyRequest>) -> Result<Response<pb::Policy>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::RemovePolicy(request, answer)).await
+        self.ask(request, Asked::RemovePolicy).await
     }
 
     async fn list_policies(
         &self,
         request: Request<pb::ListPoliciesRequest>,
     ) -> Result<Response<pb::ListPoliciesReply>, Status> {
-        let request = known(request)?;
-        self.ask(|answer| Asked::Policies(request, answer)).await
+        let (visit, request) = visited(request)?;
+        reply(self.gate.policies(&visit, request).await)
     }
 
     async fn list_members(
         &self,
         _request: Request<pb::ListMembersRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        self.members.list().await.map(Response::new).map_err(status)
+        reply(self.members.list().await)
     }
 
     async fn add_member(
         &self,
         request: Request<pb::AddMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        self.members.add(request.into_inner()).await.map(Response::new).map_err(status)
+        let ((visit, request), members) = (visited(request)?, self.members.clone());
+        reply(self.gate.pass(&visit, request, |request| async move { members.add(request).await }).await)
     }
 
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        self.members.remove(request.into_inner()).await.map(Response::new).map_err(status)
+        let ((visit, request), members) = (visited(request)?, self.members.clone());
+        reply(self.gate.pass(&visit, request, |request| async move { members.remove(request).await }).await)
     }
 
-    async fn who_am_i(&self, _request: Request<access::WhoAmIRequest>) -> Result<Response<access::Identity>, Status> {
-        Err(no_logins())
+    async fn who_am_i(&self, request: Request<logins::WhoAmIRequest>) -> Result<Response<logins::Identity>, Status> {
+        Ok(Response::new(tokens::identity(&visited(request)?.0.caller)))
     }
 
     async fn create_token(
         &self,
-        _request: Request<access::CreateTokenRequest>,
-    ) -> Result<Response<access::TokenReply>, Status> {
-        Err(no_logins())
+        request: Request<logins::CreateTokenRequest>,
+    ) -> Result<Response<logins::TokenReply>, Status> {
+        let (visit, request) = visited(request)?;
+        reply(
+            self.gate.pass(&visit, request, |request| tokens::create(self.gate.clone(), visit.clone(), request)).await,
+        )
     }
 
     async fn list_tokens(
         &self,
-        _request: Request<access::ListTokensRequest>,
-    ) -> Result<Response<access::ListTokensReply>, Status> {
-        Err(no_logins())
+        _request: Request<logins::ListTokensRequest>,
+    ) -> Result<Response<logins::ListTokensReply>, Status> {
+        reply(tokens::list(&self.gate, &self.leader).await)
     }
 
     async fn revoke_token(
         &self,
-        _request: Request<access::RevokeTokenRequest>,
-    ) -> Result<Response<access::TokenReply>, Status> {
-        Err(no_logins())
+        request: Request<logins::RevokeTokenRequest>,
+    ) -> Result<Response<logins::TokenReply>, Status> {
+        let (visit, request) = visited(request)?;
+        reply(
+            self.gate.pass(&visit, request, |request| tokens::revoke(self.gate.clone(), visit.clone(), request)).await,
+        )
     }
 
     async fn list_audit(
         &self,
-        _request: Request<access::ListAuditRequest>,
-    ) -> Result<Response<access::ListAuditReply>, Status> {
-        Err(no_logins())
+        request: Request<logins::ListAuditRequest>,
+    ) -> Result<Response<logins::ListAuditReply>, Status> {
+        reply(tokens::audit(&self.gate, &self.leader, request.into_inner()).await)
     }
-}
-
-fn no_logins() -> Status {
-    status(Error::new(weir_types::Code::FailedPrecondition, "nobody logs in to this cluster"))
 }
 
 /// A listing in messages that any client takes.
@@ -334,9 +335,13 @@ fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshots
     })
 }
 
-/// A request with the identity that it is carried out under.
-fn known<T: Claim>(request: Request<T>) -> Result<T, Status> {
-    identity::resolve(request.into_inner()).map_err(status)
+/// Who asks, and what for.
+fn visited<T>(request: Request<T>) -> Result<(Visit, T), Status> {
+    Ok((Visit::of(&request).map_err(status)?, request.into_inner()))
+}
+
+fn reply<T>(result: Result<T>) -> Result<Response<T>, Status> {
+    result.map(Response::new).map_err(status)
 }
 
 /// A watched job: its detail at once, after changes, and a last time when it has ended.

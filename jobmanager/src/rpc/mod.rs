@@ -4,11 +4,13 @@ mod client;
 mod coordinator;
 mod results;
 mod statements;
+mod tokens;
 
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
+use weir_access::Guarded;
 use weir_net::{Listener, Whom, grpc};
 use weir_proto::nodes::only;
 use weir_proto::pb::client::v1::client_server::ClientServer;
@@ -18,6 +20,7 @@ use weir_proto::to_status;
 use weir_service::Shutdown;
 use weir_types::{Code, Error, Result};
 
+use crate::access::Gate;
 use crate::cluster::members;
 use crate::event::{Answer, Event};
 use crate::handle::{LeaderHandle, gone};
@@ -36,15 +39,28 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Serves clients, TaskManagers and other JobManagers until shutdown is requested.
 pub(crate) async fn serve(
     listener: Listener,
+    gate: Gate,
     handle: LeaderHandle,
     planner: Planner,
     members: members::Service,
     shutdown: Shutdown,
 ) -> Result<()> {
     let results = Results::default();
-    let statements =
-        Statements { leader: handle.clone(), planner: planner.clone(), results: results.clone(), node: planner.node() };
-    let clients = client::Service::new(handle.clone(), planner, members.clone(), statements, shutdown.clone());
+    let statements = Statements {
+        gate: gate.clone(),
+        leader: handle.clone(),
+        planner: planner.clone(),
+        results: results.clone(),
+        node: planner.node(),
+    };
+    let clients = client::Service {
+        gate: gate.clone(),
+        leader: handle.clone(),
+        planner,
+        members: members.clone(),
+        statements,
+        shutdown: shutdown.clone(),
+    };
     let clients = ClientServer::new(clients)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -54,7 +70,7 @@ pub(crate) async fn serve(
     let requested = shutdown.clone();
     let server = grpc::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .add_service(clients)
+        .add_service(Guarded::new(clients, gate))
         .add_service(only(Whom::TaskManagers, task_managers))
         .add_service(only(Whom::TaskManagers, ResultsServer::new(results).max_decoding_message_size(MESSAGE_BYTES_MAX)))
         .add_service(members.server())

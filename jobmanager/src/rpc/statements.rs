@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use tokio::runtime::Handle;
 use tonic::Status;
+use weir_access::{Subject, Visit};
 use weir_coordination::metadata::{Declare, JobRecord};
 use weir_net::{Dial, Whom};
 use weir_proto::pb::client::v1 as pb;
@@ -17,13 +18,17 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_replication::Node;
 use weir_sql::Planned;
+use weir_types::access::Role;
+use weir_types::declared::DeclarationChange;
 use weir_types::graph::{Operator, OperatorSpec, SortColumn};
 use weir_types::ids::{JobId, RequestId};
 use weir_types::job::JobState;
+use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
 use super::results::{Results, Waiting};
 use super::{ask, status};
+use crate::access::Gate;
 use crate::cluster::metadata::Machine;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
@@ -43,6 +48,7 @@ pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<pb::ExecuteReply, Sta
 
 /// Carries out statements.
 pub(super) struct Statements {
+    pub(super) gate: Gate,
     pub(super) leader: LeaderHandle,
     pub(super) planner: Planner,
     pub(super) results: Results,
@@ -50,7 +56,8 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    pub(super) async fn execute(&self, request: pb::ExecuteRequest) -> Result<Replies> {
+    pub(super) async fn execute(&self, visit: Visit, mut request: pb::ExecuteRequest) -> Result<Replies> {
+        self.gate.admit(&visit, &mut request).await?;
         // The leader knows all that was declared before.
         self.leader.events().await?;
         let waiting = self.results.wait();
@@ -79,7 +86,7 @@ impl Statements {
         if !changes.is_empty() {
             let (namespace, owner) = (submission.namespace.clone(), submission.owner.clone());
             let declare = Declare { request: Some(declares), namespace, owner, changes };
-            ask(&self.leader, |answer| Event::Request(Asked::Declare(Box::new(declare), answer))).await?;
+            self.declare(&visit, declare).await?;
         }
         let explained = if planned.is_explain { planned.explain.as_str() } else { "" };
         let done = pb::StatementDone {
@@ -97,9 +104,15 @@ impl Statements {
             // Whoever asks again is another client by then: the rows of the first query are gone.
             submission.request_id = uuid::Uuid::new_v4().simple().to_string();
         }
+        let name = planned.graph.as_ref().map(|graph| graph.name.as_str()).unwrap_or_default();
+        let subject = Subject { namespace: or_default(submission.namespace.clone()), target: format!("job {name}") };
+        if let Err(error) = visit.caller.check_role(Role::Developer, &subject.namespace) {
+            return Err(self.gate.refuse(&visit, &subject, error).await);
+        }
         let mut job = started(&planned);
         let kept = self.planner.keep(&submission.request_id, planned);
-        let (submitted, query) = self.submit(submission, kept, waiting, is_query.then(|| done.clone())).await?;
+        let (submitted, query) =
+            self.submit((visit, subject), submission, kept, waiting, is_query.then(|| done.clone())).await?;
         job.is_endless = query.read(is_endless).unwrap_or_default();
         (job.job_id, job.name) = (submitted.job_id, submitted.name);
         if !is_query {
@@ -108,19 +121,46 @@ impl Statements {
         Ok(Box::pin(replies(vec![Said::Job(job)]).chain(stream::unfold(query, Query::next))))
     }
 
+    /// Changes what is declared, if the visitor may: what is there already must be their own.
+    async fn declare(&self, visit: &Visit, declare: Declare) -> Result<()> {
+        let changed = declare.changes.iter().map(|change| match change {
+            DeclarationChange::Create(new) => (new.kind, &new.name, true),
+            DeclarationChange::Replace(new) => (new.kind, &new.name, false),
+            DeclarationChange::Drop { kind, name } => (*kind, name, false),
+        });
+        let target = changed.clone().map(|(kind, name, _)| format!("{kind} {name}")).collect::<Vec<_>>().join(", ");
+        let subject = Subject { namespace: or_default(declare.namespace.clone()), target };
+        let checked = visit.caller.check_role(Role::Developer, &subject.namespace).and_then(|()| {
+            changed.filter(|(.., is_new)| !is_new).try_for_each(|(kind, name, _)| {
+                let owner = self.node.read(|machine| machine.0.declared.owner(&subject.namespace, kind, name));
+                owner.map_or(Ok(()), |owner| visit.caller.check_own(&format!("{kind} {name}"), Some(&owner)))
+            })
+        });
+        if let Err(error) = checked {
+            return Err(self.gate.refuse(visit, &subject, error).await);
+        }
+        let leader = self.leader.clone();
+        let declared =
+            async move { ask(&leader, |answer| Event::Request(Asked::Declare(Box::new(declare), answer))).await };
+        self.gate.audited(visit, subject, declared).await
+    }
+
     /// Submits a job, also if the client goes away meanwhile: that of a query, which nobody takes then, is cancelled as soon as it is there.
     /// Only queries have something to say when they are `done`.
     async fn submit(
         &self,
+        (visit, subject): (Visit, Subject),
         submission: pb::SubmitRequest,
         kept: Ahead,
         waiting: Waiting,
         done: Option<Said>,
     ) -> Result<(pb::SubmitReply, Query)> {
         let (leader, node, runtime) = (self.leader.clone(), self.node.clone(), Handle::current());
+        let (gate, to_leader, reach) = (self.gate.clone(), leader.clone(), self.gate.reach(&visit, &subject.namespace));
         let submitted = tokio::spawn(async move {
             let _kept = kept;
-            let submitted = ask(&leader, |answer| Event::Request(Asked::Submit(Box::new(submission), answer))).await?;
+            let asked = move |answer| Event::Request(Asked::Submit(Box::new(submission), reach, answer));
+            let submitted = gate.audited(&visit, subject, async move { ask(&to_leader, asked).await }).await?;
             let job = JobId::new(submitted.job_id.clone())?;
             Ok::<_, Error>((submitted, Query { job, waiting, done, node, leader, runtime }))
         });

@@ -245,7 +245,7 @@ impl Groups {
     }
 }
 
-fn missing(name: &GroupName) -> Error {
+pub(crate) fn missing(name: &GroupName) -> Error {
     Error::not_found(format!("reader group {name} does not exist")).with_hint("`weir group list` shows all of them.")
 }
 

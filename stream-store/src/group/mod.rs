@@ -10,5 +10,5 @@ mod state;
 mod tests;
 
 pub use checkpoint::Start;
-pub(crate) use durable::Groups;
+pub(crate) use durable::{Groups, missing as no_group};
 pub use state::{Command, Group, Reply};

@@ -7,6 +7,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
+use weir_access::Visit;
 use weir_proto::convert::store::format_from_pb;
 use weir_proto::pb::common::v1 as common;
 use weir_proto::pb::store::v1 as pb;
@@ -24,7 +25,7 @@ const UNANSWERED_MAX: usize = 256;
 
 type Answer = Result<oneshot::Receiver<Result<Appended>>>;
 
-pub(crate) fn serve(context: Context, mut requests: Streaming<pb::AppendRequest>) -> Replies {
+pub(crate) fn serve(context: Context, visit: Visit, mut requests: Streaming<pb::AppendRequest>) -> Replies {
     let (queue, queued) = mpsc::channel::<(u64, Answer)>(UNANSWERED_MAX);
     tokio::spawn(async move {
         loop {
@@ -35,7 +36,7 @@ pub(crate) fn serve(context: Context, mut requests: Streaming<pb::AppendRequest>
             // The client has finished, or it has gone away: what it sent before is appended nevertheless.
             let Ok(Some(request)) = message else { return };
             let number = request.request;
-            let answer = submit(&context, request).await;
+            let answer = submit(&context, &visit, request).await;
             if queue.send((number, answer)).await.is_err() {
                 return;
             }
@@ -44,7 +45,8 @@ pub(crate) fn serve(context: Context, mut requests: Streaming<pb::AppendRequest>
     Box::pin(ReceiverStream::new(queued).then(reply))
 }
 
-async fn submit(context: &Context, request: pb::AppendRequest) -> Answer {
+async fn submit(context: &Context, visit: &Visit, request: pb::AppendRequest) -> Answer {
+    context.check(visit, &request).await?;
     let pb::AppendRequest {
         request: _,
         stream,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use weir_net::{Listener, Security, Whom};
-use weir_service::http::Readiness;
+use weir_service::http::{Readiness, Screen};
 use weir_service::log::LogConfig;
 use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
 use weir_types::Result;
@@ -42,11 +42,21 @@ impl Default for RpcConfig {
 pub struct HttpConfig {
     /// `host:port`; port 0 takes any that is free.
     pub address: String,
+    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    pub hosts: Vec<String>,
+    /// A file with a token that is good for metrics, and for nothing else.
+    pub metrics_token_file: Option<PathBuf>,
+}
+
+impl HttpConfig {
+    pub(crate) fn screen(&self) -> Screen {
+        Screen { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
+    }
 }
 
 impl Default for HttpConfig {
     fn default() -> Self {
-        Self { address: "127.0.0.1:6126".to_owned() }
+        Self { address: "127.0.0.1:6126".to_owned(), hosts: Vec::new(), metrics_token_file: None }
     }
 }
 
@@ -132,7 +142,8 @@ pub fn start(args: &Args) -> Result<()> {
 /// As [`Store::open`] and [`serve`].
 pub async fn run(rpc: Listener, http: Listener, config: Config, shutdown: Shutdown) -> Result<()> {
     let readiness = Readiness::new();
-    let health = weir_service::http::serve(http, Default::default(), readiness.clone(), shutdown.clone());
+    let health =
+        weir_service::http::serve(http, Default::default(), config.http.screen(), readiness.clone(), shutdown.clone());
     let health = tokio::spawn(health);
     let served = async {
         let store = blocking(move || Store::open(config.storage)).await?;

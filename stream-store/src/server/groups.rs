@@ -7,20 +7,28 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
+use weir_access::Visit;
 use weir_proto::convert::store::cut_from_pb;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::groups_server::Groups;
-use weir_types::group::GroupActor;
+use weir_types::group::{CheckpointOwner, GroupActor, GroupSpec};
 use weir_types::ids::{Attempt, Epoch, GroupName, JobId, PartitionId, ReaderId, SnapshotId};
 use weir_types::stream::{StreamCut, StreamName};
 use weir_types::time::Millis;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 use super::Context;
 use super::streams::{Parts, in_parts, status};
 use crate::group::Group;
 
 pub(crate) struct GroupsService(pub(crate) Context);
+
+impl GroupsService {
+    /// A damaged one does, too.
+    fn exists(&self, name: &GroupName) -> bool {
+        !self.0.store.inner.groups.get(name).is_err_and(|error| error.code == Code::NotFound)
+    }
+}
 
 type Pushed<T> = ReceiverStream<Result<T, Status>>;
 type States = watch::Receiver<Option<Arc<Group>>>;
@@ -49,8 +57,8 @@ struct Member {
     positions: StreamCut,
 }
 
-fn member(request: Request<pb::MemberPositions>) -> Result<Member, Status> {
-    let pb::MemberPositions { group, reader, epoch, positions } = request.into_inner();
+fn member(message: pb::MemberPositions) -> Result<Member, Status> {
+    let pb::MemberPositions { group, reader, epoch, positions } = message;
     Ok(Member {
         group: group_name(group)?,
         reader: ReaderId::new(reader).map_err(status)?,
@@ -98,14 +106,22 @@ impl Groups for GroupsService {
     type ListGroupsInPartsStream = Parts<pb::ListGroupsReply>;
 
     async fn create_group(&self, request: Request<pb::GroupSpec>) -> Result<Response<pb::GroupInfo>, Status> {
-        let spec = request.into_inner().try_into().map_err(status)?;
-        let info = self.0.store.create_group(spec).await.map_err(status)?;
+        let (spec, pass) = self.0.pass(request).await?;
+        let spec: GroupSpec = spec.try_into().map_err(status)?;
+        let name = spec.name.clone();
+        let (exists, create) = (|| self.exists(&name), self.0.store.create_group(spec));
+        let created =
+            self.0.door.owners().create(&pass.subject.target, pass.visit.caller.owner(), exists, create).await;
+        let info = pass.end(created)?;
         Ok(Response::new((&info).into()))
     }
 
     async fn delete_group(&self, request: Request<pb::DeleteGroupRequest>) -> Result<Response<pb::Empty>, Status> {
-        let pb::DeleteGroupRequest { group, job: owner, force } = request.into_inner();
-        self.0.store.delete_group(&group_name(group)?, job(owner)?, force).await.map_err(status)?;
+        let (pb::DeleteGroupRequest { group, job: owner, force }, pass) = self.0.pass(request).await?;
+        let name = group_name(group)?;
+        let deleted = self.0.store.delete_group(&name, job(owner)?, force).await;
+        self.0.door.owners().forget(&pass.subject.target, || self.exists(&name)).await;
+        pass.end(deleted)?;
         Ok(Response::new(pb::Empty {}))
     }
 
@@ -113,8 +129,10 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::ListGroupsRequest>,
     ) -> Result<Response<pb::ListGroupsReply>, Status> {
+        let visit = Visit::of(&request).map_err(status)?;
         let stream = request.into_inner().stream.map(|name| name.parse::<StreamName>()).transpose().map_err(status)?;
-        let groups = self.0.store.list_groups(stream.as_ref());
+        let mut groups = self.0.store.list_groups(stream.as_ref());
+        groups.retain(|group| visit.allows(&group.stream));
         Ok(Response::new(pb::ListGroupsReply { groups: groups.iter().map(Into::into).collect() }))
     }
 
@@ -127,25 +145,25 @@ impl Groups for GroupsService {
     }
 
     async fn describe_group(&self, request: Request<pb::GroupRef>) -> Result<Response<pb::GroupInfo>, Status> {
-        let info = self.0.store.describe_group(&group_name(request.into_inner().group)?).map_err(status)?;
+        let info = self.0.store.describe_group(&group_name(self.0.admit(request).await?.group)?).map_err(status)?;
         Ok(Response::new((&info).into()))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::MemberView>, Status> {
-        let pb::JoinRequest { group, reader } = request.into_inner();
+        let pb::JoinRequest { group, reader } = self.0.admit(request).await?;
         let reader = ReaderId::new(reader).map_err(status)?;
         let view = self.0.store.join_group(&group_name(group)?, reader).await.map_err(status)?;
         Ok(Response::new((&view).into()))
     }
 
     async fn leave(&self, request: Request<pb::MemberPositions>) -> Result<Response<pb::Empty>, Status> {
-        let Member { group, reader, epoch, positions } = member(request)?;
+        let Member { group, reader, epoch, positions } = member(self.0.admit(request).await?)?;
         self.0.store.leave_group(&group, reader, epoch, positions).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
 
     async fn heartbeat(&self, request: Request<pb::MemberPositions>) -> Result<Response<pb::MemberView>, Status> {
-        let Member { group, reader, epoch, positions } = member(request)?;
+        let Member { group, reader, epoch, positions } = member(self.0.admit(request).await?)?;
         let view = self.0.store.heartbeat(&group, reader, epoch, positions).await.map_err(status)?;
         Ok(Response::new((&view).into()))
     }
@@ -154,13 +172,13 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::MemberPositions>,
     ) -> Result<Response<pb::MemberView>, Status> {
-        let Member { group, reader, epoch, positions } = member(request)?;
+        let Member { group, reader, epoch, positions } = member(self.0.admit(request).await?)?;
         let view = self.0.store.release_partitions(&group, reader, epoch, positions).await.map_err(status)?;
         Ok(Response::new((&view).into()))
     }
 
     async fn assign(&self, request: Request<pb::AssignRequest>) -> Result<Response<pb::GroupInfo>, Status> {
-        let pb::AssignRequest { group, job, attempt, owners, rewinds } = request.into_inner();
+        let pb::AssignRequest { group, job, attempt, owners, rewinds } = self.0.admit(request).await?;
         let job = JobId::new(job).map_err(status)?;
         let owner = |(reader, list): (String, pb::PartitionList)| {
             Ok((ReaderId::new(reader)?, list.partitions.into_iter().map(PartitionId).collect()))
@@ -175,9 +193,13 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::StartCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
-        let pb::StartCheckpointRequest { group, id, owner, deadline_ms, supersedes } = request.into_inner();
+        let (pb::StartCheckpointRequest { group, id, owner, deadline_ms, supersedes }, pass) =
+            self.0.pass(request).await?;
         let owner = owner.ok_or_else(|| status(Error::invalid("the checkpoint has no owner")))?;
-        let owner = owner.try_into().map_err(status)?;
+        let owner = match (owner.try_into().map_err(status)?, pass.visit.caller.owner()) {
+            (CheckpointOwner::User(_), Some(proved)) => CheckpointOwner::User(proved.to_owned()),
+            (said, _) => said,
+        };
         let supersedes = supersedes.into_iter().map(snapshot).collect::<Result<_, _>>()?;
         let (group, id) = (group_name(group)?, snapshot(id)?);
         let started = self.0.store.start_checkpoint(&group, id, owner, Millis(deadline_ms), supersedes);
@@ -188,7 +210,7 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::AckCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
-        let pb::AckCheckpointRequest { group, id, by, offsets } = request.into_inner();
+        let pb::AckCheckpointRequest { group, id, by, offsets } = self.0.admit(request).await?;
         let (group, id, by) = (group_name(group)?, snapshot(id)?, actor(by)?);
         let acked = self.0.store.ack_checkpoint(&group, id, by, cut_from_pb(offsets)).await.map_err(status)?;
         Ok(Response::new((&acked).into()))
@@ -198,7 +220,7 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::EndCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
-        let pb::EndCheckpointRequest { group, id, job: owner } = request.into_inner();
+        let pb::EndCheckpointRequest { group, id, job: owner } = self.0.admit(request).await?;
         let (group, id, owner) = (group_name(group)?, snapshot(id)?, job(owner)?);
         let ended = self.0.store.cancel_checkpoint(&group, id, owner).await.map_err(status)?;
         Ok(Response::new((&ended).into()))
@@ -208,7 +230,7 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::EndCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
-        let pb::EndCheckpointRequest { group, id, job: owner } = request.into_inner();
+        let pb::EndCheckpointRequest { group, id, job: owner } = self.0.admit(request).await?;
         let (group, id, owner) = (group_name(group)?, snapshot(id)?, job(owner)?);
         let ended = self.0.store.release_checkpoint(&group, id, owner).await.map_err(status)?;
         Ok(Response::new((&ended).into()))
@@ -218,7 +240,7 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::CommitPositionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
-        let pb::CommitPositionsRequest { group, by, positions } = request.into_inner();
+        let pb::CommitPositionsRequest { group, by, positions } = self.0.admit(request).await?;
         let (group, by) = (group_name(group)?, actor(by)?);
         self.0.store.commit_positions(&group, by, cut_from_pb(positions)).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
@@ -232,10 +254,10 @@ impl Groups for GroupsService {
     }
 
     async fn reset(&self, request: Request<pb::ResetRequest>) -> Result<Response<pb::GroupInfo>, Status> {
-        let pb::ResetRequest { group, job: owner, to } = request.into_inner();
+        let (pb::ResetRequest { group, job: owner, to }, pass) = self.0.pass(request).await?;
         let to = to.ok_or_else(|| status(Error::invalid("the request does not say where to reset to")))?;
         let target = to.try_into().map_err(status)?;
-        let info = self.0.store.reset_group(&group_name(group)?, job(owner)?, target).await.map_err(status)?;
+        let info = pass.end(self.0.store.reset_group(&group_name(group)?, job(owner)?, target).await)?;
         Ok(Response::new((&info).into()))
     }
 
@@ -243,7 +265,7 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::WatchMemberRequest>,
     ) -> Result<Response<Self::WatchMemberStream>, Status> {
-        let pb::WatchMemberRequest { group, reader, epoch } = request.into_inner();
+        let pb::WatchMemberRequest { group, reader, epoch } = self.0.admit(request).await?;
         let (group, reader) = (group_name(group)?, ReaderId::new(reader).map_err(status)?);
         let states = self.0.store.inner.groups.watch(&group).map_err(status)?;
         let describe = move |group: &Group| {
@@ -258,7 +280,7 @@ impl Groups for GroupsService {
     }
 
     async fn watch_group(&self, request: Request<pb::GroupRef>) -> Result<Response<Self::WatchGroupStream>, Status> {
-        let group = group_name(request.into_inner().group)?;
+        let group = group_name(self.0.admit(request).await?.group)?;
         let states = self.0.store.inner.groups.watch(&group).map_err(status)?;
         let describe = |group: &Group| Ok((&group.info()).into());
         Ok(Response::new(push(states, self.0.stopping.clone(), describe)))

@@ -6,7 +6,10 @@
 mod admission;
 mod append;
 pub mod daemon;
+mod door;
+mod fence;
 mod groups;
+mod owners;
 mod read;
 mod streams;
 
@@ -14,7 +17,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
+use weir_access::Guarded;
 use weir_net::{Listener, grpc};
+use weir_proto::pb::access::v1::keyrings_server::KeyringsServer;
 use weir_proto::pb::store::v1::groups_server::GroupsServer;
 use weir_proto::pb::store::v1::streams_server::StreamsServer;
 use weir_store_client::wire::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
@@ -24,14 +29,16 @@ pub use weir_store_client::wire::MAX_MESSAGE_BYTES;
 
 use crate::store::{Store, blocking};
 use admission::Admission;
+use door::StoreDoor;
 
 /// How long open calls may take to end when the server stops.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// The store and when to stop: what every service holds.
+/// The store, who may come in, and when to stop: what every service holds.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) store: Store,
+    pub(crate) door: StoreDoor,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -45,7 +52,9 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     let stopping = CancellationToken::new();
-    let context = Context { store: store.clone(), stopping: stopping.clone() };
+    let door = StoreDoor::open(&store);
+    let keyrings = KeyringsServer::new(door.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let context = Context { store: store.clone(), door: door.clone(), stopping: stopping.clone() };
     let groups = GroupsServer::new(groups::GroupsService(context.clone()));
     let streams = StreamsServer::new(streams::StreamsService(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -55,8 +64,9 @@ pub async fn serve(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(Duration::from_secs(20)))
-        .add_service(Admission::new(streams, store.clone()))
-        .add_service(Admission::new(groups, store.clone()))
+        .add_service(Guarded::new(Admission::new(streams, store.clone()), door.clone()))
+        .add_service(Guarded::new(Admission::new(groups, store.clone()), door.clone()))
+        .add_service(Guarded::new(Admission::new(keyrings, store.clone()), door.clone()))
         .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
         .serve_with_incoming_shutdown(grpc::incoming(listener), async move { stop.cancelled().await });
     let server = std::pin::pin!(server);
@@ -68,6 +78,7 @@ pub async fn serve(
     let served = tokio::select! {
         served = server => served
             .map_err(|error| Error::internal("serving gRPC failed").with_detail(error.to_string())),
+        () = door.keep_counting() => Ok(()),
         () = grace => {
             tracing::warn!("calls were still open when the server stopped");
             Ok(())

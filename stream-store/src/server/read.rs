@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use tracing::warn;
+use weir_access::Visit;
 use weir_proto::convert::store::{cut_from_pb, isolation_from_pb};
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::read_request::Kind;
@@ -59,10 +60,15 @@ struct Session {
     replies: mpsc::Sender<Result<pb::ReadReply, Status>>,
 }
 
-pub(crate) async fn serve(context: Context, mut requests: Streaming<pb::ReadRequest>) -> Result<Replies, Status> {
+pub(crate) async fn serve(
+    context: Context,
+    visit: Visit,
+    mut requests: Streaming<pb::ReadRequest>,
+) -> Result<Replies, Status> {
     let Some(pb::ReadRequest { kind: Some(Kind::Open(open)) }) = requests.message().await? else {
         return Err(status(Error::invalid("a read begins with the message that opens it")));
     };
+    context.check(&visit, &open).await.map_err(status)?;
     let pb::ReadOpen { stream, from, until, credit, isolation } = open;
     let isolation = isolation_from_pb(isolation).map_err(status)?;
     let stream = stream.parse().and_then(|name| context.store.inner.stream(&name)).map_err(status)?;

@@ -2,21 +2,29 @@
 
 use tokio_stream::{Iter, iter};
 use tonic::{Request, Response, Status, Streaming};
+use weir_access::Visit;
 use weir_proto::convert::store::{cut_from_pb, list_to_pb};
 use weir_proto::convert::transaction::{decision_from_pb, info_to_pb, spec_from_pb};
 use weir_proto::list::{List, parts};
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::streams_server::Streams;
 use weir_proto::to_status;
-use weir_types::Error;
 use weir_types::ids::{Epoch, PinHolder, ProducerId, TransactionId};
 use weir_types::store::Pin;
 use weir_types::stream::StreamName;
+use weir_types::{Code, Error};
 
 use super::{Context, append, read};
 use crate::store::blocking;
 
 pub(crate) struct StreamsService(pub(crate) Context);
+
+impl StreamsService {
+    /// A damaged one does, too.
+    fn exists(&self, name: &StreamName) -> bool {
+        !self.0.store.inner.stream(name).is_err_and(|error| error.code == Code::NotFound)
+    }
+}
 
 pub(crate) fn status(error: Error) -> Status {
     to_status(&error)
@@ -51,17 +59,23 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::CreateStreamRequest>,
     ) -> Result<Response<pb::StreamInfo>, Status> {
-        let pb::CreateStreamRequest { stream, options, if_not_exists } = request.into_inner();
+        let (pb::CreateStreamRequest { stream, options, if_not_exists }, pass) = self.0.pass(request).await?;
         let options = options.ok_or_else(|| status(Error::invalid("the request has no stream options")))?;
         let options = options.try_into().map_err(status)?;
         let name = stream_name(&stream)?;
-        let info = self.0.store.create_stream(&name, options, if_not_exists).await.map_err(status)?;
+        let (exists, create) = (|| self.exists(&name), self.0.store.create_stream(&name, options, if_not_exists));
+        let created =
+            self.0.door.owners().create(&pass.subject.target, pass.visit.caller.owner(), exists, create).await;
+        let info = pass.end(created)?;
         Ok(Response::new((&info).into()))
     }
 
     async fn delete_stream(&self, request: Request<pb::DeleteStreamRequest>) -> Result<Response<pb::Empty>, Status> {
-        let pb::DeleteStreamRequest { stream, force } = request.into_inner();
-        self.0.store.delete_stream(&stream_name(&stream)?, force).await.map_err(status)?;
+        let (pb::DeleteStreamRequest { stream, force }, pass) = self.0.pass(request).await?;
+        let name = stream_name(&stream)?;
+        let deleted = self.0.store.delete_stream(&name, force).await;
+        self.0.door.owners().forget(&pass.subject.target, || self.exists(&name)).await;
+        pass.end(deleted)?;
         Ok(Response::new(pb::Empty {}))
     }
 
@@ -69,8 +83,10 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::ListStreamsRequest>,
     ) -> Result<Response<pb::ListStreamsReply>, Status> {
+        let visit = Visit::of(&request).map_err(status)?;
         let pb::ListStreamsRequest { scope } = request.into_inner();
-        let streams = self.0.store.list_streams(scope.as_deref());
+        let mut streams = self.0.store.list_streams(scope.as_deref());
+        streams.retain(|name, _| visit.allows(name));
         Ok(Response::new(list_to_pb(&streams, self.0.store.id())))
     }
 
@@ -88,7 +104,7 @@ impl Streams for StreamsService {
     }
 
     async fn describe_stream(&self, request: Request<pb::StreamRef>) -> Result<Response<pb::StreamInfo>, Status> {
-        let name = stream_name(&request.into_inner().stream)?;
+        let name = stream_name(&self.0.admit(request).await?.stream)?;
         let info = self.0.store.describe_stream(&name).map_err(status)?;
         Ok(Response::new((&info).into()))
     }
@@ -97,17 +113,19 @@ impl Streams for StreamsService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        Ok(Response::new(append::serve(self.0.clone(), request.into_inner())))
+        Ok(Response::new(append::serve(self.0.clone(), Visit::of(&request).map_err(status)?, request.into_inner())))
     }
 
     async fn read(&self, request: Request<Streaming<pb::ReadRequest>>) -> Result<Response<Self::ReadStream>, Status> {
-        Ok(Response::new(read::serve(self.0.clone(), request.into_inner()).await?))
+        Ok(Response::new(
+            read::serve(self.0.clone(), Visit::of(&request).map_err(status)?, request.into_inner()).await?,
+        ))
     }
 
     async fn truncate(&self, request: Request<pb::TruncateRequest>) -> Result<Response<pb::TruncateReport>, Status> {
-        let pb::TruncateRequest { stream, cut, force } = request.into_inner();
+        let (pb::TruncateRequest { stream, cut, force }, pass) = self.0.pass(request).await?;
         let name = stream_name(&stream)?;
-        let report = self.0.store.truncate(&name, cut_from_pb(cut), force).await.map_err(status)?;
+        let report = pass.end(self.0.store.truncate(&name, cut_from_pb(cut), force).await)?;
         Ok(Response::new((&report).into()))
     }
 
@@ -115,7 +133,7 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::FenceProducersRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
-        let pb::FenceProducersRequest { stream, producer, epoch } = request.into_inner();
+        let pb::FenceProducersRequest { stream, producer, epoch } = self.0.admit(request).await?;
         let (name, producer) = (stream_name(&stream)?, ProducerId::new(producer).map_err(status)?);
         self.0.store.fence(&name, producer, Epoch(epoch)).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
@@ -125,13 +143,13 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::TransactionSpec>,
     ) -> Result<Response<pb::TransactionInfo>, Status> {
-        let (name, spec) = spec_from_pb(request.into_inner()).map_err(status)?;
+        let (name, spec) = spec_from_pb(self.0.admit(request).await?).map_err(status)?;
         let info = self.0.store.begin_transaction(&name, spec).await.map_err(status)?;
         Ok(Response::new(info_to_pb(&name, &info)))
     }
 
     async fn renew_transaction(&self, request: Request<pb::TransactionRef>) -> Result<Response<pb::Empty>, Status> {
-        let pb::TransactionRef { stream, id } = request.into_inner();
+        let pb::TransactionRef { stream, id } = self.0.admit(request).await?;
         let (name, id) = (stream_name(&stream)?, TransactionId::new(id).map_err(status)?);
         self.0.store.renew_transaction(&name, id).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
@@ -141,7 +159,7 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::PrepareTransactionRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
-        let pb::PrepareTransactionRequest { stream, id, ends, mark } = request.into_inner();
+        let pb::PrepareTransactionRequest { stream, id, ends, mark } = self.0.admit(request).await?;
         let (name, id) = (stream_name(&stream)?, TransactionId::new(id).map_err(status)?);
         self.0.store.prepare_transaction(&name, id, cut_from_pb(ends), mark).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
@@ -151,7 +169,7 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::DecideTransactionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
-        let pb::DecideTransactionsRequest { stream, ids, commit, reason } = request.into_inner();
+        let pb::DecideTransactionsRequest { stream, ids, commit, reason } = self.0.admit(request).await?;
         let (name, ids) = (stream_name(&stream)?, transaction_ids(ids)?);
         let decided = match commit {
             true => self.0.store.commit_transactions(&name, ids).await,
@@ -162,7 +180,7 @@ impl Streams for StreamsService {
     }
 
     async fn decide_family(&self, request: Request<pb::FamilyDecision>) -> Result<Response<pb::FamilyDecided>, Status> {
-        let (name, decision) = decision_from_pb(request.into_inner()).map_err(status)?;
+        let (name, decision) = decision_from_pb(self.0.admit(request).await?).map_err(status)?;
         let decided = self.0.store.decide_family(&name, decision).await.map_err(status)?;
         Ok(Response::new(pb::FamilyDecided { committed: decided.committed, aborted: decided.aborted }))
     }
@@ -171,7 +189,7 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::AcknowledgeTransactionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
-        let pb::AcknowledgeTransactionsRequest { stream, ids } = request.into_inner();
+        let pb::AcknowledgeTransactionsRequest { stream, ids } = self.0.admit(request).await?;
         let (name, ids) = (stream_name(&stream)?, transaction_ids(ids)?);
         self.0.store.acknowledge_transactions(&name, ids).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
@@ -181,7 +199,7 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::StreamRef>,
     ) -> Result<Response<pb::ListTransactionsReply>, Status> {
-        let name = stream_name(&request.into_inner().stream)?;
+        let name = stream_name(&self.0.admit(request).await?.stream)?;
         let transactions = self.0.store.transactions(&name).map_err(status)?;
         let transactions = transactions.iter().map(|info| info_to_pb(&name, info)).collect();
         Ok(Response::new(pb::ListTransactionsReply { transactions }))
@@ -196,21 +214,21 @@ impl Streams for StreamsService {
     }
 
     async fn create_pin(&self, request: Request<pb::CreatePinRequest>) -> Result<Response<pb::Pin>, Status> {
-        let pb::CreatePinRequest { stream, holder, cut } = request.into_inner();
+        let pb::CreatePinRequest { stream, holder, cut } = self.0.admit(request).await?;
         let (name, holder) = (stream_name(&stream)?, PinHolder::new(holder).map_err(status)?);
         let pin = self.0.store.pin(&name, holder, cut_from_pb(cut)).await.map_err(status)?;
         Ok(Response::new((&pin).into()))
     }
 
     async fn delete_pin(&self, request: Request<pb::DeletePinRequest>) -> Result<Response<pb::Empty>, Status> {
-        let pb::DeletePinRequest { stream, holder } = request.into_inner();
+        let (pb::DeletePinRequest { stream, holder }, pass) = self.0.pass(request).await?;
         let (name, holder) = (stream_name(&stream)?, PinHolder::new(holder).map_err(status)?);
-        self.0.store.unpin(&name, holder).await.map_err(status)?;
+        pass.end(self.0.store.unpin(&name, holder).await)?;
         Ok(Response::new(pb::Empty {}))
     }
 
     async fn list_pins(&self, request: Request<pb::StreamRef>) -> Result<Response<pb::ListPinsReply>, Status> {
-        let (store, name) = (self.0.store.clone(), stream_name(&request.into_inner().stream)?);
+        let (store, name) = (self.0.store.clone(), stream_name(&self.0.admit(request).await?.stream)?);
         // Pins cannot be looked at while one is written, or the stream truncated: that is waited for elsewhere.
         let held = blocking(move || store.holds(&name)).await.map_err(status)?;
         let (pins, holds): (Vec<_>, Vec<_>) = held.into_iter().unzip();

@@ -12,7 +12,7 @@ use super::has_word;
 use crate::run;
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 29] = [
+const MAY_LINK: [(&str, &[&str]); 30] = [
     ("weir-types", &[]),
     ("weir-durable", &[]),
     ("weir-connector-kinds", &["weir-types"]),
@@ -25,6 +25,7 @@ const MAY_LINK: [(&str, &[&str]); 29] = [
     ("weir-testkit", &["weir-types"]),
     ("weir-simulation", &[]),
     ("weir-proto", &["weir-types", "weir-net", "weir-connector-kinds", "weir-coordination", "weir-stored"]),
+    ("weir-access", &["weir-types", "weir-net", "weir-proto", "weir-service"]),
     ("weir-sql", &["weir-types", "weir-connector-kinds", "weir-functions"]),
     ("weir-state", &["weir-types", "weir-durable", "weir-functions"]),
     ("weir-inspect", &["weir-types", "weir-functions", "weir-state"]),
@@ -33,7 +34,7 @@ const MAY_LINK: [(&str, &[&str]); 29] = [
     ("weir-kafka-client", &["weir-types"]),
     (
         "weir-stream-store",
-        &["weir-types", "weir-net", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
+        &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
     ),
     (
         "weir-connector-control",
@@ -63,6 +64,7 @@ const MAY_LINK: [(&str, &[&str]); 29] = [
         "weir-jobmanager",
         &[
             "weir-types",
+            "weir-access",
             "weir-net",
             "weir-proto",
             "weir-service",
@@ -95,6 +97,7 @@ const MAY_LINK: [(&str, &[&str]); 29] = [
         "weir-cli",
         &[
             "weir-types",
+            "weir-access",
             "weir-net",
             "weir-connector-kinds",
             "weir-proto",
@@ -167,7 +170,7 @@ const EDGES: [&str; 17] = [
     "jobmanager/src/event.rs",
     "jobmanager/src/explain/",
     "jobmanager/src/snapshots/gc/mod.rs",
-    "jobmanager/src/identity.rs",
+    "jobmanager/src/access/",
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",
 ];

@@ -53,7 +53,8 @@ impl Bounds {
     /// # Errors
     /// `PERMISSION_DENIED` if it does not, or if nobody can tell.
     pub fn resolve(&self, path: &Path) -> Result<PathBuf> {
-        let is_within = |place: &PathBuf| self.0.iter().filter_map(|root| place_of(root)).any(|root| place.starts_with(root));
+        let is_within =
+            |place: &PathBuf| self.0.iter().filter_map(|root| place_of(root)).any(|root| place.starts_with(root));
         place_of(path).filter(is_within).ok_or_else(|| {
             Error::new(Code::PermissionDenied, format!("{} lies outside the roots", path.display()))
                 .with_detail(format!("with links followed, a path must lie below {}", self.joined(" or ")))
@@ -89,7 +90,9 @@ fn place_of(path: &Path) -> Option<PathBuf> {
         match existing.symlink_metadata() {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             found => match existing.canonicalize() {
-                Ok(place) => return Some(place.components().chain(path.strip_prefix(existing).ok()?.components()).collect()),
+                Ok(place) => {
+                    return Some(place.components().chain(path.strip_prefix(existing).ok()?.components()).collect());
+                }
                 // It was removed this moment.
                 Err(error) if error.kind() == ErrorKind::NotFound && found.is_ok_and(|found| !found.is_symlink()) => {}
                 // A link to nothing leads to wherever that is created.
@@ -133,7 +136,8 @@ mod tests {
         for directory in ["disk/root/in", "disk/rooted", "outside"] {
             std::fs::create_dir_all(path(directory)).unwrap();
         }
-        let links = [("disk/root", "root"), ("outside", "root/out"), ("root/in", "root/back"), ("nothing", "root/loose")];
+        let links =
+            [("disk/root", "root"), ("outside", "root/out"), ("root/in", "root/back"), ("nothing", "root/loose")];
         for (to, link) in links.into_iter().chain([("root/ring", "root/ring")]) {
             symlink(path(to), path(link)).unwrap();
         }
@@ -145,7 +149,9 @@ mod tests {
             assert_eq!(bounds.resolve(&path(name)).unwrap_err().code, Code::PermissionDenied, "{name}");
         }
         assert!(bounds.resolve(Path::new("root")).is_err());
-        assert!(bounds.resolve_with_files(&path("root")).is_err() && bounds.resolve_with_files(&path("root/in")).is_ok());
+        assert!(
+            bounds.resolve_with_files(&path("root")).is_err() && bounds.resolve_with_files(&path("root/in")).is_ok()
+        );
         Bounds::default().check(&path("outside")).unwrap();
     }
 

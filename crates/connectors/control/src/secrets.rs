@@ -48,8 +48,9 @@ fn named(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
 
 fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
     let missing = |what: String| {
-        Error::new(Code::FailedPrecondition, format!("the secret of option '{key}' is not there: {what}"))
-            .with_hint("JobManagers and TaskManagers alike must have it: a variable before they start, a file in the same place.")
+        Error::new(Code::FailedPrecondition, format!("the secret of option '{key}' is not there: {what}")).with_hint(
+            "JobManagers and TaskManagers alike must have it: a variable before they start, a file in the same place.",
+        )
     };
     match place.split_once(':') {
         Some(("env", name)) => std::env::var(name).map_err(|_| missing(format!("this process has no variable {name}"))),

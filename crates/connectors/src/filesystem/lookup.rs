@@ -25,7 +25,9 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
         let table = &context.spec.table.table;
         let loaded = match visible_files_within(&Bounds::of(spec), root.as_ref(), SPLITS_MAX) {
             Ok(found) => load(context, splits(found)).await,
-            Err(error) => Err(error.downcast().unwrap_or_else(|error| Error::io(format!("cannot read {root}"), &error))),
+            Err(error) => {
+                Err(error.downcast().unwrap_or_else(|error| Error::io(format!("cannot read {root}"), &error)))
+            }
         };
         let wait = match loaded {
             Ok(index) => {

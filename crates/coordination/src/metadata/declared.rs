@@ -64,6 +64,11 @@ impl Declared {
         own.map(|(_, record)| record.declaration.clone()).collect()
     }
 
+    /// Who has declared something.
+    pub fn owner(&self, namespace: &str, kind: ObjectKind, name: &str) -> Option<String> {
+        self.0.get(&(namespace.to_owned(), kind, name.to_owned())).map(|record| record.owner.clone())
+    }
+
     fn change(&mut self, now: Millis, namespace: &str, owner: &str, change: DeclarationChange) -> Result<()> {
         let at = |kind, name: &str| (namespace.to_owned(), kind, name.to_owned());
         let (declaration, is_new) = match change {

@@ -82,6 +82,14 @@ pub(super) enum Care {
     Automatic,
 }
 
+impl DeletedRecord {
+    /// Whether a user means it: by id, by directory, or by its name in the namespace, if there is one to look in.
+    pub fn is_called(&self, text: &str, namespace: Option<&str>) -> bool {
+        let is_named = self.name.as_deref() == Some(text) && namespace.is_none_or(|of| self.namespace == of);
+        is_named || self.snapshot.as_str() == text || self.directory == text.trim_end_matches('/')
+    }
+}
+
 impl State {
     /// Makes a snapshot unreferencable for ever, on behalf of a user.
     pub(super) fn mark_deleted(&mut self, now: Millis, snapshot: &SnapshotId, force: bool, by: Deleter) -> Reply {

@@ -1,0 +1,206 @@
+//! `weir login`, `weir logout`, `weir whoami`, `weir token …`, `weir audit`.
+
+use std::io::{BufRead, IsTerminal, Read};
+
+use serde_json::{Value, json};
+use termion::input::TermRead;
+use termion::raw::IntoRawMode;
+use weir_access::tokens;
+use weir_proto::pb::access::v1 as pb;
+use weir_proto::pb::client::v1::ClusterStatusRequest;
+use weir_service::report;
+use weir_types::access::{AuditRecord, Secret};
+use weir_types::{Code, Error, Result};
+
+use crate::args::Global;
+use crate::args::access::{AuditArgs, TokenCommand};
+use crate::connect::{self, JobManager};
+use crate::{login, output, time};
+
+/// No token is longer: it has to fit into a header.
+const TOKEN_BYTES_MAX: u64 = 64 << 10;
+
+/// `weir login`: keeps a token, if the cluster takes it.
+pub(crate) async fn login(global: &Global) -> Result<()> {
+    let token = typed_token()?;
+    let ca = login::find(global)?.ca.map(|ca| std::path::absolute(&ca).unwrap_or(ca));
+    connect::install_with(ca.as_deref(), Some(&token))?;
+    let identity = identity(global).await?;
+    if identity.login == "open" {
+        return Err(Error::new(Code::FailedPrecondition, "nobody logs in to this cluster: its security is off"));
+    }
+    let store = match &global.store {
+        Some(store) => store.clone(),
+        None => {
+            let status = |mut jobmanager: JobManager, request| async move { jobmanager.cluster_status(request).await };
+            connect::ask(global, ClusterStatusRequest {}, status).await?.store_address
+        }
+    };
+    let jobmanager = connect::jobmanager_address(global)?;
+    let saved = login::Saved { jobmanager: jobmanager.clone(), store, ca, token: token.reveal().to_owned() };
+    if let Some(file) = login::keep(&jobmanager, Some(saved))? {
+        report::say(&format!("The token is kept in {}.\n", file.display()));
+    }
+    show(global, &identity)
+}
+
+/// `weir logout`.
+pub(crate) fn logout(global: &Global) -> Result<()> {
+    let address = connect::jobmanager_address(global)?;
+    let was_kept = login::keep(&address, None)?.is_some();
+    match (global.json, was_kept) {
+        (true, _) => output::print_json(&json!({ "logged_out": was_kept })),
+        (false, true) => {
+            output::print(&format!("The token for {address} is forgotten here, and good until it is revoked.\n"))
+        }
+        (false, false) => output::print(&format!("No token is kept for {address}.\n")),
+    }
+}
+
+/// `weir whoami`.
+pub(crate) async fn whoami(global: &Global) -> Result<()> {
+    show(global, &identity(global).await?)
+}
+
+async fn identity(global: &Global) -> Result<pb::Identity> {
+    connect::ask(
+        global,
+        pb::WhoAmIRequest {},
+        |mut jobmanager, request| async move { jobmanager.who_am_i(request).await },
+    )
+    .await
+}
+
+fn show(global: &Global, identity: &pb::Identity) -> Result<()> {
+    let pb::Identity { user, login, roles, expires_at_ms } = identity;
+    if global.json {
+        return output::print_json(
+            &json!({ "user": user, "login": login, "roles": roles, "expires_at_ms": expires_at_ms }),
+        );
+    }
+    let roles = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
+    let until = expires_at_ms.map(|at| format!(", until {}", time::moment(at))).unwrap_or_default();
+    output::print(&format!("{user}: {roles} ({login}{until})\n"))
+}
+
+/// A token from standard input: as an argument, everybody on the machine would see it.
+fn typed_token() -> Result<Secret> {
+    let mut input = std::io::stdin().lock();
+    let line = if input.is_terminal() {
+        report::say("Token: ");
+        let line = std::io::stderr().into_raw_mode().and_then(|_unseen| TermRead::read_line(&mut input));
+        report::say("\n");
+        line.map(Option::unwrap_or_default)
+    } else {
+        input.take(TOKEN_BYTES_MAX).lines().next().unwrap_or_else(|| Ok(String::new()))
+    };
+    let line = line.map_err(|error| Error::io("could not read a token", &error))?;
+    if line.trim().is_empty() {
+        return Err(Error::invalid("there is no token on standard input")
+            .with_hint("An admin makes one with `weir token create`."));
+    }
+    Ok(Secret::new(line.trim()))
+}
+
+/// `weir token …`.
+pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> {
+    match command {
+        TokenCommand::Create { user, roles, expires_in, note } => {
+            let secret = tokens::draw()?;
+            let (hash, lifetime_ms) = (tokens::hash(&secret).into(), connect::timeout_ms(expires_in));
+            let request = pb::CreateTokenRequest { hash, user, roles, lifetime_ms, note: note.unwrap_or_default() };
+            let create = |mut jobmanager: JobManager, request| async move { jobmanager.create_token(request).await };
+            let token = warned(connect::ask(global, request, create).await?);
+            if global.json {
+                let mut shown = token_json(&token);
+                shown["token"] = json!(secret.reveal());
+                return output::print_json(&shown);
+            }
+            report::say(&format!("Token {} of {} is not shown again.\n", token.id, token.user));
+            output::print(&format!("{}\n", secret.reveal()))
+        }
+        TokenCommand::List { all } => {
+            let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_tokens(request).await };
+            let mut tokens = connect::ask(global, pb::ListTokensRequest {}, list).await?.tokens;
+            tokens.retain(|token| all || state(token) == "good");
+            if global.json {
+                return output::print_json(&tokens.iter().map(token_json).collect());
+            }
+            let row = |token: pb::Token| {
+                let (state, expires) =
+                    (state(&token).to_owned(), token.expires_at_ms.map_or("never".to_owned(), time::moment));
+                vec![
+                    token.id,
+                    token.user,
+                    token.roles.join(","),
+                    state,
+                    time::moment(token.created_at_ms),
+                    expires,
+                    token.note,
+                ]
+            };
+            let header = ["id", "user", "roles", "state", "created", "expires", "note"];
+            output::print(&output::table(&header, &[], tokens.into_iter().map(row)))
+        }
+        TokenCommand::Revoke { id } => {
+            // Who has found a token where it should not be has nothing else of it.
+            let id = if tokens::is_one(&id) { tokens::hash(&Secret::new(id)).id().to_owned() } else { id };
+            let revoke = |mut jobmanager: JobManager, request| async move { jobmanager.revoke_token(request).await };
+            let token = warned(connect::ask(global, pb::RevokeTokenRequest { id }, revoke).await?);
+            if global.json {
+                return output::print_json(&token_json(&token));
+            }
+            output::print(&format!("Token {} of {} is revoked.\n", token.id, token.user))
+        }
+    }
+}
+
+fn warned(reply: pb::TokenReply) -> pb::Token {
+    output::warn(&reply.warnings);
+    reply.token.unwrap_or_default()
+}
+
+fn state(token: &pb::Token) -> &'static str {
+    match (token.revoked_at_ms, token.expires_at_ms) {
+        (Some(_), _) => "revoked",
+        (None, Some(end)) if end <= time::now_ms() => "expired",
+        _ => "good",
+    }
+}
+
+fn token_json(token: &pb::Token) -> Value {
+    let pb::Token { id, user, roles, note, created_at_ms, created_by, expires_at_ms, revoked_at_ms } = token;
+    json!({
+        "id": id,
+        "user": user,
+        "roles": roles,
+        "state": state(token),
+        "note": note,
+        "created_at_ms": created_at_ms,
+        "created_by": created_by,
+        "expires_at_ms": expires_at_ms,
+        "revoked_at_ms": revoked_at_ms,
+    })
+}
+
+/// `weir audit`; its JSON is a line for each record, as in the servers' files.
+pub(crate) async fn audit(global: &Global, args: AuditArgs) -> Result<()> {
+    let AuditArgs { user, namespace, since, refused, limit } = args;
+    let since_ms = since.map(|since| time::parse(&since, time::now_ms())).transpose()?;
+    let request = pb::ListAuditRequest { user, namespace, since_ms, refused, limit };
+    let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_audit(request).await };
+    let records = connect::ask(global, request, list).await?.records;
+    let records: Vec<AuditRecord> = records.into_iter().map(TryInto::try_into).collect::<Result<_>>()?;
+    if global.json {
+        return output::print(&records.iter().map(|record| format!("{}\n", json!(record))).collect::<String>());
+    }
+    let row = |record: AuditRecord| {
+        let AuditRecord { at, user, from, action, namespace, target, outcome, detail, count, .. } = record;
+        let times = if count > 1 { format!(" {count} times") } else { String::new() };
+        let cells =
+            [time::moment(at.0), user, from, action, namespace, target, outcome.as_str().to_owned() + &times, detail];
+        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).into()
+    };
+    let header = ["time", "user", "from", "action", "namespace", "target", "outcome", "detail"];
+    output::print(&output::table(&header, &[], records.into_iter().map(row)))
+}

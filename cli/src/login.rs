@@ -1,0 +1,121 @@
+//! Which CA a command trusts, which token it proves its user with, and where `weir login` keeps them.
+//!
+//! The token is that of `WEIR_TOKEN`, else that in the file of `--token-file`, else the one that was given to `weir login` for this cluster,
+//! else the admin's in the directory of a local cluster. Invariant: the last two go to no cluster but their own.
+
+use std::fs::DirBuilder;
+use std::io::{Read, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use weir_types::access::Secret;
+use weir_types::{Code, Error, Result};
+
+use crate::args::Global;
+use crate::cluster::file::ClusterFile;
+use crate::{connect, identity};
+
+/// A file of tokens is not longer.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// What `weir login` was given for a cluster.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Saved {
+    /// Its JobManagers' addresses, with commas.
+    pub jobmanager: String,
+    /// Its store's.
+    pub store: String,
+    /// The file of its CA.
+    pub ca: Option<PathBuf>,
+    pub token: String,
+}
+
+/// Whom a command trusts, and what it proves its user with.
+pub(crate) struct Login {
+    /// The file of the cluster's CA; none: no TLS.
+    pub ca: Option<PathBuf>,
+    pub token: Option<Secret>,
+}
+
+/// That for the cluster which a command is about.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` for a file that others can read; `IO`.
+pub(crate) fn find(global: &Global) -> Result<Login> {
+    let is_local = global.jobmanager.is_none() && global.store.is_none() && ClusterFile::path(&global.dir).exists();
+    let local = Some(ClusterFile::security(&global.dir)).filter(|local| is_local && local.ca().exists());
+    let saved = saved()?.into_iter().find(|saved| match (&global.jobmanager, &global.store) {
+        (None, Some(store)) => overlap(&saved.store, store),
+        _ => connect::jobmanager_address(global).is_ok_and(|address| overlap(&saved.jobmanager, &address)),
+    });
+    let ca =
+        global.ca.clone().or_else(|| local.as_ref().map(|local| local.ca())).or_else(|| saved.as_ref()?.ca.clone());
+    let token =
+        match (std::env::var("WEIR_TOKEN").ok().filter(|token| !token.trim().is_empty()), &global.token_file, saved) {
+            (Some(token), ..) => Some(token),
+            (None, Some(file), _) => Some(read_private(file)?),
+            (None, None, Some(saved)) => Some(saved.token),
+            // Other users of the machine cannot read it.
+            (None, None, None) => local.and_then(|local| read_private(&local.admin_token()).ok()),
+        };
+    Ok(Login { ca, token: token.map(|token| Secret::new(token.trim())) })
+}
+
+/// Keeps the login for a cluster in place of the one before, or forgets that; says in which file, if that has changed.
+///
+/// # Errors
+/// As [`find`].
+pub(crate) fn keep(jobmanager: &str, login: Option<Saved>) -> Result<Option<PathBuf>> {
+    let file = file().ok_or_else(|| Error::invalid("neither HOME nor XDG_CONFIG_HOME says where to keep a token"))?;
+    let mut all = saved()?;
+    let count = all.len();
+    all.retain(|saved| !overlap(&saved.jobmanager, jobmanager));
+    if login.is_none() && all.len() == count {
+        return Ok(None);
+    }
+    // First: several clusters may call their stores alike.
+    let all: Vec<Saved> = login.into_iter().chain(all).collect();
+    write_private(&file, &format!("{:#}\n", serde_json::json!(all)))
+        .map_err(|error| Error::io(format!("could not write {}", file.display()), &error))?;
+    Ok(Some(file))
+}
+
+fn file() -> Option<PathBuf> {
+    identity::default_file(|variable| std::env::var_os(variable)).map(|config| config.with_file_name("tokens.json"))
+}
+
+fn saved() -> Result<Vec<Saved>> {
+    let Some(file) = file().filter(|file| file.exists()) else { return Ok(Vec::new()) };
+    serde_json::from_str(&read_private(&file)?).map_err(|error| {
+        Error::new(Code::Corrupt, format!("{} is damaged at line {}", file.display(), error.line()))
+            .with_hint("Delete it, and log in again.")
+    })
+}
+
+/// Whether two lists of addresses have one in common.
+fn overlap(these: &str, those: &str) -> bool {
+    these.split(',').any(|this| those.split(',').any(|that| connect::host_port(this) == connect::host_port(that)))
+}
+
+fn read_private(path: &Path) -> Result<String> {
+    let failed = |error: std::io::Error| Error::io(format!("could not read the token in {}", path.display()), &error);
+    let file = std::fs::File::open(path).map_err(failed)?;
+    if file.metadata().map_err(failed)?.permissions().mode() & 0o077 != 0 {
+        return Err(Error::new(Code::FailedPrecondition, format!("others can read the token in {}", path.display()))
+            .with_hint(format!("Run `chmod 600 {}`, and have it revoked if they may have.", path.display())));
+    }
+    let mut text = String::new();
+    file.take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
+    Ok(text)
+}
+
+/// Replaces a file with one that nobody else could read at any moment.
+fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    Ok(file.persist(path).map(drop)?)
+}

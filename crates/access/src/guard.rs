@@ -1,0 +1,177 @@
+//! What stands before a service: it finds out who calls, and refuses before a byte of the message is read.
+//!
+//! Invariant: a call that stays open ends within a second after its token has.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use http_body::Frame;
+use tokio::time::{Instant, Sleep};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::codegen::{BoxFuture, Bytes, Service};
+use tonic::server::NamedService;
+use weir_net::{NodeName, Peer};
+use weir_proto::to_status;
+use weir_service::http::bearer;
+use weir_types::access::{AuditRecord, Outcome, Rights, Secret};
+use weir_types::{Code, Error, Result};
+
+use crate::caller::{Caller, Login, Subject, Visit, record};
+use crate::calls::{self, Call};
+
+/// How often the token of an open call is looked at again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a server knows of tokens, and where its audit goes.
+pub trait Door: Clone + Send + Sync + Unpin + 'static {
+    /// Makes sure that what is known of a token is not old.
+    fn catch_up(&self, token: &Secret) -> impl Future<Output = Result<()>> + Send;
+
+    /// Whose a token is, as far as is known here.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`; `UNAVAILABLE` if that cannot be said yet.
+    fn identify(&self, token: &Secret) -> Result<Caller>;
+
+    /// Takes note of a call that was not let in.
+    fn refused(&self, record: AuditRecord) -> impl Future<Output = ()> + Send;
+}
+
+/// Lets a call in, if whoever makes it may do so about some namespace.
+///
+/// # Errors
+/// `UNAUTHENTICATED` and `PERMISSION_DENIED`, which the door is told of; whatever keeps the door from knowing.
+pub async fn admit(door: &impl Door, call: &'static Call, peer: &Peer, headers: &HeaderMap) -> Result<Visit> {
+    let from = peer.address.ip().to_canonical();
+    if !peer.secured {
+        return Ok(Visit { call, caller: Arc::new(Caller::admin("anybody", Login::Open)), from });
+    }
+    let (caller, error) = match identify(door, peer, headers).await {
+        Ok(caller) => match caller.check_call(call) {
+            Ok(()) => return Ok(Visit { call, caller: Arc::new(caller), from }),
+            Err(error) => (Some(caller), error),
+        },
+        Err(error) if error.code == Code::Unauthenticated => (None, error),
+        Err(error) => return Err(error),
+    };
+    door.refused(record(caller.as_ref(), from, call.name, &Subject::default(), Outcome::Refused, &error.message)).await;
+    Err(error)
+}
+
+/// A token counts before all else: who has one and is an admin here as well gets no more than the token says.
+async fn identify(door: &impl Door, peer: &Peer, headers: &HeaderMap) -> Result<Caller> {
+    if let Some(token) = bearer(peer, headers)? {
+        door.catch_up(&token).await?;
+        return door.identify(&token);
+    }
+    match (&peer.node, peer.os_user) {
+        (Some(node), _) => {
+            let rights = if matches!(node, NodeName::JobManager(_)) { Rights::ADMIN } else { Rights::default() };
+            Ok(Caller { user: node.to_string(), login: Login::Node(node.clone()), rights, expires_at: None })
+        }
+        (None, Some(user)) if peer.is_local_admin() => Ok(Caller::admin(format!("uid:{user}"), Login::Local)),
+        _ => Err(Error::new(Code::Unauthenticated, "this takes a login")
+            .with_hint("Ask an admin for a token, and give it to `weir login` or in WEIR_TOKEN.")),
+    }
+}
+
+/// A service whose calls bring a [`Visit`] along.
+#[derive(Clone)]
+pub struct Guarded<S, D> {
+    inner: S,
+    door: D,
+}
+
+impl<S, D> Guarded<S, D> {
+    /// Puts a door before a service.
+    pub fn new(inner: S, door: D) -> Self {
+        Self { inner, door }
+    }
+}
+
+impl<S: NamedService, D> NamedService for Guarded<S, D> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S, D: Door> Service<Request<Body>> for Guarded<S, D>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + NamedService + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let (door, other) = (self.door.clone(), self.inner.clone());
+        // The one that was polled is the one that is ready.
+        let mut inner = std::mem::replace(&mut self.inner, other);
+        Box::pin(async move {
+            let (mut head, body) = request.into_parts();
+            let name = head.uri.path().strip_prefix('/').and_then(|path| path.strip_prefix(S::NAME)?.strip_prefix('/'));
+            let Some(call) = name.and_then(|name| calls::find(S::NAME, name)) else {
+                return Ok(Status::unimplemented("there is no such call").into_http());
+            };
+            let admitted = async {
+                let peer = Peer::of(&head.extensions)?;
+                let visit = admit(&door, call, peer, &head.headers).await?;
+                Ok::<_, Error>((visit, if peer.secured { bearer(peer, &head.headers)? } else { None }))
+            };
+            let (visit, token) = match admitted.await {
+                Ok(admitted) => admitted,
+                Err(error) => return Ok(to_status(&error).into_http()),
+            };
+            head.extensions.insert(visit);
+            let Some(token) = token else { return inner.call(Request::from_parts(head, body)).await };
+            let watched = |body, is_reply| {
+                let due = Box::pin(tokio::time::sleep(RECHECK_INTERVAL));
+                Body::new(WhileGood { body: Some(body), door: door.clone(), token: token.clone(), due, is_reply })
+            };
+            let reply = inner.call(Request::from_parts(head, watched(body, false))).await?;
+            Ok(reply.map(|body| watched(body, true)))
+        })
+    }
+}
+
+/// Messages of either direction, as long as a token is good.
+struct WhileGood<D> {
+    /// None: it is not any more.
+    body: Option<Body>,
+    door: D,
+    token: Secret,
+    due: Pin<Box<Sleep>>,
+    is_reply: bool,
+}
+
+impl<D: Door> http_body::Body for WhileGood<D> {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let this = self.get_mut();
+        let Some(body) = &mut this.body else { return Poll::Ready(None) };
+        while this.due.as_mut().poll(context).is_ready() {
+            if let Err(error) = this.door.identify(&this.token) {
+                this.body = None;
+                let (status, mut trailers) = (to_status(&error), HeaderMap::new());
+                let end = if this.is_reply { status.add_header(&mut trailers) } else { Err(status) };
+                return Poll::Ready(Some(end.map(|()| Frame::trailers(trailers))));
+            }
+            this.due.as_mut().reset(Instant::now() + RECHECK_INTERVAL);
+        }
+        Pin::new(body).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(http_body::Body::is_end_stream)
+    }
+}

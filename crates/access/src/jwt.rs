@@ -1,0 +1,219 @@
+//! JSON Web Tokens of one issuer, as OpenID Connect has them.
+//!
+//! Invariant: nothing that a token claims is looked at before its signature is found good, and the kind of the key decides how it is
+//! checked: no token chooses `none`, or a shared secret.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use weir_types::access::{Rights, Secret};
+use weir_types::quota::check_owner;
+use weir_types::time::Millis;
+use weir_types::{Error, Result};
+
+use crate::caller::{Caller, Login};
+use crate::keyring::refused;
+
+/// By so much the issuer's clock may be ahead of this one, or behind it.
+const LEEWAY_MS: u64 = 30_000;
+
+/// Keys of an issuer: each may be tried on a stranger's token.
+const KEYS_MAX: usize = 32;
+
+/// Whose tokens count, and what their claims mean.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issuer {
+    /// What `iss` must be.
+    pub name: String,
+    /// What `aud` must be, or have.
+    pub audience: String,
+    /// The claim with the user's name.
+    pub user_claim: String,
+    /// The claim with roles, as Weir writes them.
+    pub roles_claim: String,
+    /// The claim with the user's groups.
+    pub groups_claim: String,
+    /// The roles of each group.
+    pub groups: BTreeMap<String, Vec<String>>,
+    /// Its public keys.
+    pub keys: Vec<Key>,
+}
+
+/// A public key, with the members that a JSON Web Key has for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Key {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<String>,
+    r#use: Option<String>,
+    crv: String,
+    n: String,
+    e: String,
+    x: String,
+    y: String,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+    crit: Option<Value>,
+}
+
+/// The keys that sign, of a JSON Web Key Set.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if it is none, or has no such key, or very many.
+pub fn keys(set: &[u8]) -> Result<Vec<Key>> {
+    #[derive(Deserialize)]
+    struct Set {
+        keys: Vec<Key>,
+    }
+    let wrong =
+        |why: String| Error::invalid("the issuer's keys are no JSON Web Key Set that can be used").with_detail(why);
+    let Set { mut keys } = serde_json::from_slice(set).map_err(|error| wrong(error.to_string()))?;
+    keys.retain(|key| {
+        ["RSA", "EC", "OKP"].contains(&key.kty.as_str()) && key.r#use.as_ref().is_none_or(|to| to == "sig")
+    });
+    if !(1..=KEYS_MAX).contains(&keys.len()) {
+        return Err(wrong(format!("it has {} public keys that sign, and must have 1 to {KEYS_MAX}", keys.len())));
+    }
+    Ok(keys)
+}
+
+/// Whether a token has the form.
+pub(crate) fn is_one(token: &Secret) -> bool {
+    token.reveal().split('.').count() == 3
+}
+
+impl Issuer {
+    /// Whether a token may be signed with a key that has come since these were fetched.
+    pub fn lacks_key_of(&self, token: &Secret) -> bool {
+        let header = token.reveal().split('.').next().filter(|_| is_one(token)).and_then(json::<Header>);
+        header.is_some_and(|header| !self.keys.iter().any(|key| key.is_meant_by(&header)))
+    }
+
+    pub(crate) fn identify(&self, token: &Secret, now: Millis) -> Result<Caller> {
+        let claims = self.signed_claims(token)?;
+        if claims["iss"].as_str() != Some(&self.name) {
+            return Err(refused("the token is of another issuer").with_detail(format!("it must be {}", self.name)));
+        }
+        if !texts(&claims["aud"]).any(|audience| audience == self.audience) {
+            return Err(
+                refused("the token is for another audience").with_detail(format!("it must be {}", self.audience))
+            );
+        }
+        let time = |claim: &Value| claim.as_f64().map(|seconds| Millis((seconds * 1000.0) as u64));
+        let expires_at = time(&claims["exp"]).ok_or_else(|| refused("the token does not say when it expires"))?;
+        if now >= expires_at.plus(LEEWAY_MS) {
+            return Err(refused("the token has expired"));
+        }
+        if claims.get("nbf").is_some_and(|from| time(from).is_none_or(|from| now.plus(LEEWAY_MS) < from)) {
+            return Err(refused("the token is not good yet"));
+        }
+        Ok(Caller {
+            user: self.user(&claims)?,
+            login: Login::Oidc,
+            rights: self.rights(&claims),
+            expires_at: Some(expires_at),
+        })
+    }
+
+    fn signed_claims(&self, token: &Secret) -> Result<Value> {
+        let malformed = || refused("the token is no JSON Web Token");
+        let (signed, signature) = token.reveal().rsplit_once('.').ok_or_else(malformed)?;
+        let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
+        // What is critical is an extension, and none is known here.
+        let header = json::<Header>(header).filter(|header| header.crit.is_none()).ok_or_else(malformed)?;
+        let signature = bytes(signature).ok_or_else(malformed)?;
+        let mut meant = self.keys.iter().filter(|key| key.is_meant_by(&header));
+        if !meant.any(|key| key.verify(&header.alg, signed.as_bytes(), &signature).is_some()) {
+            return Err(refused("the token is signed with no key of the issuer"));
+        }
+        json(claims).ok_or_else(malformed)
+    }
+
+    fn user(&self, claims: &Value) -> Result<String> {
+        // With many issuers people type in their addresses themselves.
+        if self.user_claim == "email" && claims.get("email_verified").is_some_and(|said| said != true && said != "true")
+        {
+            return Err(refused("the issuer has not verified the token's email"));
+        }
+        let user = claim(claims, &self.user_claim).as_str().filter(|user| check_owner(user).is_ok());
+        user.map(str::to_owned).ok_or_else(|| {
+            refused(format!("the claim {} of the token is no name of a user", self.user_claim))
+                .with_hint("Set access.oidc.user_claim to one of 1 to 128 letters, digits, '.', '_', '-', '@' or '+'.")
+        })
+    }
+
+    fn rights(&self, claims: &Value) -> Rights {
+        let of_groups = texts(claim(claims, &self.groups_claim)).filter_map(|group| self.groups.get(group)).flatten();
+        let mut rights = Rights::default();
+        for grant in texts(claim(claims, &self.roles_claim)).chain(of_groups.map(String::as_str)) {
+            let _means_nothing_here = rights.grant(grant);
+        }
+        rights
+    }
+}
+
+impl Key {
+    fn is_meant_by(&self, header: &Header) -> bool {
+        header.kid.is_none() || self.kid.is_none() || self.kid == header.kid
+    }
+
+    fn verify(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> Option<()> {
+        if self.alg.as_ref().is_some_and(|only| only != algorithm) {
+            return None;
+        }
+        let rsa = |parameters| {
+            let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
+            // Some write the modulus as a signed number.
+            let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(&n), e: e.as_slice() };
+            key.verify(parameters, message, signature).ok()
+        };
+        let curve = |parameters: &'static signature::EcdsaVerificationAlgorithm| {
+            let uncompressed = [vec![4], bytes(&self.x)?, bytes(&self.y)?].concat();
+            UnparsedPublicKey::new(parameters, uncompressed).verify(message, signature).ok()
+        };
+        match (self.kty.as_str(), self.crv.as_str(), algorithm) {
+            ("RSA", _, "RS256") => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
+            ("RSA", _, "RS384") => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
+            ("RSA", _, "RS512") => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
+            ("RSA", _, "PS256") => rsa(&signature::RSA_PSS_2048_8192_SHA256),
+            ("RSA", _, "PS384") => rsa(&signature::RSA_PSS_2048_8192_SHA384),
+            ("RSA", _, "PS512") => rsa(&signature::RSA_PSS_2048_8192_SHA512),
+            ("EC", "P-256", "ES256") => curve(&signature::ECDSA_P256_SHA256_FIXED),
+            ("EC", "P-384", "ES384") => curve(&signature::ECDSA_P384_SHA384_FIXED),
+            ("OKP", "Ed25519", "EdDSA") => {
+                UnparsedPublicKey::new(&signature::ED25519, bytes(&self.x)?).verify(message, signature).ok()
+            }
+            _ => None,
+        }
+    }
+}
+
+fn bytes(text: &str) -> Option<Vec<u8>> {
+    URL_SAFE_NO_PAD.decode(text).ok()
+}
+
+fn json<T: for<'a> Deserialize<'a>>(text: &str) -> Option<T> {
+    serde_json::from_slice(&bytes(text)?).ok()
+}
+
+/// The claim of this name, else the one that the name's parts between dots lead to.
+fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
+    claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |within, part| &within[part]))
+}
+
+/// A claim's text, or those of its list.
+fn texts(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Value::as_str)
+}
+
+#[cfg(test)]
+mod tests;

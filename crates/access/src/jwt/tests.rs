@@ -1,0 +1,100 @@
+//! Tokens that count, and all the ways in which one does not.
+
+use serde_json::json;
+use weir_testkit::issuer::Signer;
+
+use super::*;
+
+/// Public keys, and tokens that OpenSSL has signed with them.
+const OF_OPENSSL: &str = include_str!("../../testdata/openssl.json");
+
+const NOW: Millis = Millis(1_000_000);
+
+fn issuer(set: &str) -> Issuer {
+    Issuer {
+        name: "https://issuer.invalid".to_owned(),
+        audience: "weir".to_owned(),
+        user_claim: "sub".to_owned(),
+        roles_claim: "realm.roles".to_owned(),
+        groups_claim: "groups".to_owned(),
+        groups: [("staff".to_owned(), vec!["viewer:*".to_owned()])].into(),
+        keys: keys(set.as_bytes()).unwrap(),
+    }
+}
+
+fn claims(changed: &Value) -> Value {
+    let mut claims = json!({ "iss": "https://issuer.invalid", "aud": "weir", "sub": "ada", "exp": 2000 });
+    claims.as_object_mut().unwrap().extend(changed.as_object().unwrap().clone());
+    claims
+}
+
+fn said(issuer: &Issuer, token: &str) -> String {
+    issuer.identify(&Secret::new(token), NOW).map_or_else(|error| error.message, |caller| caller.user)
+}
+
+#[test]
+fn what_openssl_has_signed_counts_with_each_algorithm_and_not_with_other_claims() {
+    let issuer = issuer(OF_OPENSSL);
+    let tokens = serde_json::from_str::<Value>(OF_OPENSSL).unwrap()["tokens"].as_object().unwrap().clone();
+    assert_eq!(tokens.len(), 9);
+    for (algorithm, token) in tokens {
+        let mut parts: Vec<&str> = token.as_str().unwrap().split('.').collect();
+        assert_eq!(said(&issuer, &parts.join(".")), "ada", "{algorithm}");
+        let other = URL_SAFE_NO_PAD.encode(claims(&json!({ "sub": "eve" })).to_string());
+        parts[1] = &other;
+        assert_eq!(said(&issuer, &parts.join(".")), "the token is signed with no key of the issuer", "{algorithm}");
+    }
+}
+
+#[test]
+fn claims_must_be_for_here_and_now() {
+    let signer = Signer::new("k").unwrap();
+    let issuer = issuer(&signer.keys().to_string());
+    for (changed, answer) in [
+        (json!({ "aud": ["other", "weir"] }), "ada"),
+        (json!({ "exp": 971, "nbf": 1030 }), "ada"),
+        (json!({ "exp": 970 }), "the token has expired"),
+        (json!({ "exp": -1 }), "the token has expired"),
+        (json!({ "exp": "2000" }), "the token does not say when it expires"),
+        (json!({ "nbf": 1031 }), "the token is not good yet"),
+        (json!({ "nbf": "0" }), "the token is not good yet"),
+        (json!({ "iss": "https://issuer.invalid/" }), "the token is of another issuer"),
+        (json!({ "aud": "weird" }), "the token is for another audience"),
+        (json!({ "aud": null }), "the token is for another audience"),
+        (json!({ "sub": "../ada" }), "the claim sub of the token is no name of a user"),
+    ] {
+        assert_eq!(said(&issuer, &signer.sign(&claims(&changed))), answer, "{changed}");
+    }
+    let by_email = Issuer { user_claim: "email".to_owned(), ..issuer };
+    let email = |is_verified: bool| signer.sign(&claims(&json!({ "email": "a@b", "email_verified": is_verified })));
+    assert_eq!(said(&by_email, &email(true)), "a@b");
+    assert_eq!(said(&by_email, &email(false)), "the issuer has not verified the token's email");
+}
+
+#[test]
+fn no_token_chooses_how_it_is_checked() {
+    let (signer, stranger) = (Signer::new("k").unwrap(), Signer::new("k").unwrap());
+    let (issuer, claims) = (issuer(&signer.keys().to_string()), claims(&json!({})));
+    let unsigned = signer.sign_under(&json!({ "alg": "none" }), &claims);
+    let own_key = json!({ "alg": "ES256", "jwk": stranger.keys()["keys"][0] });
+    for token in [
+        format!("{}.", unsigned.rsplit_once('.').unwrap().0),
+        signer.sign_under(&json!({ "alg": "HS256" }), &claims),
+        stranger.sign(&claims),
+        stranger.sign_under(&own_key, &claims),
+    ] {
+        assert_eq!(said(&issuer, &token), "the token is signed with no key of the issuer");
+    }
+    for token in ["..", "a.b.c", &signer.sign_under(&json!({ "alg": "ES256", "crit": ["b64"] }), &claims)] {
+        assert_eq!(said(&issuer, token), "the token is no JSON Web Token");
+    }
+    assert!(keys(br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#).is_err());
+}
+
+#[test]
+fn roles_come_from_their_claim_and_from_groups_that_are_configured() {
+    let signer = Signer::new("k").unwrap();
+    let changed = json!({ "realm": { "roles": ["developer:shop", "offline_access"] }, "groups": ["staff", "admin"] });
+    let caller = issuer(&signer.keys().to_string()).identify(&Secret::new(signer.sign(&claims(&changed))), NOW);
+    assert_eq!(caller.unwrap().rights.grants(), ["viewer:*", "developer:shop"]);
+}

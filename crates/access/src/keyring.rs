@@ -1,0 +1,115 @@
+//! All that tells good tokens from others. It holds no secret, so that the leader can hand it to the store, which then needs nobody
+//! to ask: jobs and people get on while no JobManager leads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use weir_types::access::{Rights, Secret, Token, TokenHash};
+use weir_types::time::Millis;
+use weir_types::{Code, Error, Result};
+
+use crate::caller::{Caller, JobStreams, Login};
+use crate::jwt::{self, Issuer};
+use crate::tokens;
+
+/// Who may come in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Keyring {
+    /// The token that the cluster was set up with.
+    pub admin: Option<TokenHash>,
+    /// People's tokens.
+    pub tokens: BTreeMap<TokenHash, Token>,
+    /// Those of jobs that have not ended.
+    pub jobs: BTreeMap<TokenHash, JobToken>,
+    /// Whose signed tokens count.
+    pub issuer: Option<Issuer>,
+}
+
+/// Whom the token of a job stands for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobToken {
+    /// Owns the streams that the job creates.
+    pub owner: String,
+    /// What it is good for.
+    pub streams: JobStreams,
+}
+
+impl Keyring {
+    /// Whose a token is.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`; `UNAVAILABLE` for a job that is not known: its subtasks may be faster than the word of it.
+    pub fn identify(&self, token: &Secret, now: Millis) -> Result<Caller> {
+        if !tokens::is_of_job(token) {
+            return self.identify_person(token, now, |hash| self.tokens.get(hash).cloned());
+        }
+        let JobToken { owner, streams } = self.jobs.get(&tokens::hash(token)).cloned().ok_or_else(|| {
+            Error::unavailable("the store does not know the job of this token")
+                .with_detail("the job has ended, or the JobManager has yet to tell of it")
+        })?;
+        Ok(Caller { user: owner, login: Login::Job(Arc::new(streams)), rights: Rights::default(), expires_at: None })
+    }
+
+    /// The same where people's tokens are kept elsewhere, and jobs have no business.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`.
+    pub fn identify_person(
+        &self,
+        token: &Secret,
+        now: Millis,
+        kept: impl FnOnce(&TokenHash) -> Option<Token>,
+    ) -> Result<Caller> {
+        let hash = tokens::hash(token);
+        if self.admin.as_ref() == Some(&hash) {
+            return Ok(Caller::admin("admin", Login::AdminToken));
+        }
+        match (kept(&hash), &self.issuer) {
+            (Some(kept), _) if kept.is_good(now) => {
+                let Token { user, rights, expires_at, .. } = kept;
+                Ok(Caller { user, login: Login::Token(hash.id().to_owned()), rights, expires_at })
+            }
+            (Some(Token { user, revoked_at, .. }), _) => {
+                let end = if revoked_at.is_some() { "was revoked" } else { "has expired" };
+                Err(refused(format!("token {} of {user} {end}", hash.id())))
+            }
+            (None, Some(issuer)) if jwt::is_one(token) => issuer.identify(token, now),
+            (None, _) => Err(refused("the token is not known here")),
+        }
+    }
+}
+
+/// The error of a token that is not good.
+pub(crate) fn refused(why: impl Into<String>) -> Error {
+    Error::new(Code::Unauthenticated, why).with_hint("Get a new one, and give it to `weir login` or in WEIR_TOKEN.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_is_good_until_the_moment_that_it_expires_or_is_revoked() {
+        let secret = tokens::draw().unwrap();
+        let hash = tokens::hash(&secret);
+        let token = Token { user: "ada".to_owned(), expires_at: Some(Millis(10)), ..Token::default() };
+        let said = |token: &Token, now| {
+            let keyring = Keyring { tokens: [(hash.clone(), token.clone())].into(), ..Keyring::default() };
+            let keyring: Keyring = serde_json::from_str(&serde_json::to_string(&keyring).unwrap()).unwrap();
+            keyring.identify(&secret, Millis(now)).map_or_else(|error| error.message, |caller| caller.user)
+        };
+        assert_eq!(said(&token, 9), "ada");
+        assert_eq!(said(&token, 10), format!("token {} of ada has expired", hash.id()));
+        let revoked = Token { revoked_at: Some(Millis(20)), ..token };
+        assert_eq!(said(&revoked, 0), format!("token {} of ada was revoked", hash.id()), "whatever the clock says");
+    }
+
+    #[test]
+    fn the_hash_of_a_token_lets_nobody_in() {
+        let hash = tokens::hash(&tokens::draw().unwrap());
+        let keyring = Keyring { admin: Some(hash.clone()), ..Keyring::default() };
+        assert_eq!(keyring.identify(&Secret::new(hash), Millis(0)).unwrap_err().code, Code::Unauthenticated);
+    }
+}

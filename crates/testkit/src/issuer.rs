@@ -1,0 +1,113 @@
+//! An issuer of JSON Web Tokens on loopback, with as much of OpenID Connect as finding its keys takes.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+use serde_json::{Value, json};
+
+/// A key that signs tokens.
+#[derive(Debug)]
+pub struct Signer {
+    id: String,
+    key: EcdsaKeyPair,
+}
+
+impl Signer {
+    /// A new key of this name.
+    ///
+    /// # Errors
+    /// If there are no random numbers.
+    pub fn new(id: &str) -> io::Result<Self> {
+        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let drawn = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok();
+        let key = drawn.and_then(|drawn| EcdsaKeyPair::from_pkcs8(algorithm, drawn.as_ref(), &random).ok());
+        Ok(Self { id: id.to_owned(), key: key.ok_or_else(|| io::Error::other("could not draw a key"))? })
+    }
+
+    /// The JSON Web Key Set of it alone.
+    pub fn keys(&self) -> Value {
+        let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
+        let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+        json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": self.id, "x": x, "y": y }] })
+    }
+
+    /// A token with these claims.
+    pub fn sign(&self, claims: &Value) -> String {
+        self.sign_under(&json!({ "alg": "ES256", "kid": self.id }), claims)
+    }
+
+    /// The same with any header.
+    pub fn sign_under(&self, header: &Value, claims: &Value) -> String {
+        let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let signature = self.key.sign(&SystemRandom::new(), signed.as_bytes());
+        format!("{signed}.{}", signature.map(|signature| URL_SAFE_NO_PAD.encode(signature)).unwrap_or_default())
+    }
+}
+
+/// Tells whoever asks where its keys are, and which, until it is dropped.
+#[derive(Debug)]
+pub struct Issuer {
+    address: SocketAddr,
+    keys: Option<Arc<Mutex<Value>>>,
+}
+
+impl Issuer {
+    /// One that has this key.
+    ///
+    /// # Errors
+    /// If it cannot listen.
+    pub fn start(signer: &Signer) -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let keys = Arc::new(Mutex::new(signer.keys()));
+        let (shown, address) = (Arc::downgrade(&keys), listener.local_addr()?);
+        std::thread::spawn(move || serve(&listener, &shown));
+        Ok(Self { address, keys: Some(keys) })
+    }
+
+    /// What its tokens have as `iss`.
+    pub fn name(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// From now on it has this key, and no other.
+    pub fn rotate(&self, signer: &Signer) {
+        if let Some(keys) = &self.keys {
+            *keys.lock().unwrap_or_else(PoisonError::into_inner) = signer.keys();
+        }
+    }
+}
+
+impl Drop for Issuer {
+    fn drop(&mut self) {
+        self.keys = None;
+        let _wakes_it = TcpStream::connect(self.address);
+    }
+}
+
+fn serve(listener: &TcpListener, keys: &Weak<Mutex<Value>>) {
+    for stream in listener.incoming().flatten() {
+        let Some(keys) = keys.upgrade() else { return };
+        let keys = keys.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let _its_client_has_gone = answer(stream, keys);
+    }
+}
+
+fn answer(mut stream: TcpStream, keys: Value) -> io::Result<()> {
+    let head: Vec<String> =
+        BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let name = format!("http://{}", stream.local_addr()?);
+    let (status, body) = match head.first().and_then(|line| line.split(' ').nth(1)) {
+        Some("/.well-known/openid-configuration") => {
+            ("200 OK", json!({ "issuer": name, "jwks_uri": format!("{name}/keys") }))
+        }
+        Some("/keys") => ("200 OK", keys),
+        _ => ("404 Not Found", Value::Null),
+    };
+    let body = body.to_string();
+    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+}

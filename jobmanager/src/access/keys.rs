@@ -1,0 +1,128 @@
+//! What lets people in that is not in the replicated state: the first admin's token, and the keys of the issuer.
+//!
+//! Invariant: both are replaced without a restart, and strangers make this JobManager ask the issuer once in a while at most.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_access::jwt::{self, Key};
+use weir_access::{Keyring, tokens};
+use weir_types::access::Secret;
+use weir_types::{Error, Result};
+
+use super::issuer;
+use crate::config::AccessConfig;
+use crate::snapshots::storage::blocking;
+
+/// How often files are read, and at most how often the issuer is asked.
+const LOOK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// How often the issuer is asked though nothing says that its keys have changed.
+const DISCOVERY_INTERVAL: Duration = Duration::from_mins(1);
+
+/// See the module's documentation.
+#[derive(Default)]
+pub(super) struct Keys {
+    admin_token_file: Option<PathBuf>,
+    keys_file: Option<PathBuf>,
+    /// Without the tokens of people and jobs.
+    keyring: Mutex<Arc<Keyring>>,
+    /// When the issuer was last asked; held while it is.
+    fetched: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Keys {
+    /// As the files have them now.
+    pub(super) fn read(config: &AccessConfig) -> Result<Self> {
+        let (admin_token_file, keys_file) = (config.admin_token_file.clone(), config.oidc.keys_file.clone());
+        let admin = admin_token_file.as_deref().map(tokens::hash_of_file).transpose()?;
+        let mut issuer = config.oidc.issuer()?;
+        if let (Some(issuer), Some(file)) = (&mut issuer, &keys_file) {
+            issuer.keys = keys_in(file)?;
+        }
+        let keyring = Mutex::new(Arc::new(Keyring { admin, issuer, ..Keyring::default() }));
+        Ok(Self { admin_token_file, keys_file, keyring, fetched: tokio::sync::Mutex::default() })
+    }
+
+    pub(super) fn keyring(&self) -> Arc<Keyring> {
+        self.keyring.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn is_admins(&self, token: &Secret) -> bool {
+        self.keyring().admin == Some(tokens::hash(token))
+    }
+
+    /// Looks for changes, and tells of them; never ends.
+    pub(super) async fn keep_fresh(&self, changed: impl Fn()) {
+        loop {
+            let (file, before) = (self.admin_token_file.clone(), self.keyring());
+            // Who removes the file means that its token counts no more.
+            let admin = blocking(move || file.as_deref().map(tokens::hash_of_file).transpose()).await;
+            if self.change(|keyring| keyring.admin = admin.unwrap_or_default()) {
+                tracing::info!(is_there = self.keyring().admin.is_some(), "the admin's token has changed");
+            }
+            let has_keys = before.issuer.as_ref().is_some_and(|issuer| !issuer.keys.is_empty());
+            self.fetch(if self.keys_file.is_none() && has_keys { DISCOVERY_INTERVAL } else { LOOK_INTERVAL }).await;
+            if self.keyring() != before {
+                changed();
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// Fetches keys if a token needs one that is not known; says whether they have changed.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if there are none to hold it against.
+    pub(super) async fn fetch_for(&self, token: &Secret) -> Result<bool> {
+        if !self.keyring().issuer.as_ref().is_some_and(|issuer| issuer.lacks_key_of(token)) {
+            return Ok(false);
+        }
+        let has_changed = self.fetch(LOOK_INTERVAL).await;
+        if self.keyring().issuer.as_ref().is_some_and(|issuer| issuer.keys.is_empty()) {
+            return Err(Error::unavailable("the issuer of the token has not told its keys")
+                .with_hint("The JobManager's log says why."));
+        }
+        Ok(has_changed)
+    }
+
+    /// Fetches the issuer's keys, unless that was tried within `interval`. While it does not answer, those from before count.
+    async fn fetch(&self, interval: Duration) -> bool {
+        let Some(name) = self.keyring().issuer.as_ref().map(|issuer| issuer.name.clone()) else { return false };
+        let mut fetched = self.fetched.lock().await;
+        if fetched.is_some_and(|at| at.elapsed() < interval) {
+            return false;
+        }
+        // A caller that goes away meanwhile has had its turn, too.
+        *fetched = Some(Instant::now());
+        let keys = match self.keys_file.clone() {
+            Some(file) => blocking(move || keys_in(&file)).await,
+            None => issuer::discover(&name).await,
+        };
+        *fetched = Some(Instant::now());
+        match keys {
+            Ok(keys) => {
+                self.change(|keyring| keyring.issuer.iter_mut().for_each(|issuer| issuer.keys.clone_from(&keys)))
+            }
+            Err(error) => {
+                tracing::warn!(issuer = name, %error, "could not fetch the issuer's keys");
+                false
+            }
+        }
+    }
+
+    /// Says whether anything is different afterwards.
+    fn change(&self, change: impl FnOnce(&mut Keyring)) -> bool {
+        let mut keyring = self.keyring.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = keyring.clone();
+        change(Arc::make_mut(&mut keyring));
+        *keyring != before
+    }
+}
+
+fn keys_in(file: &Path) -> Result<Vec<Key>> {
+    let set = std::fs::read(file).map_err(|error| Error::io(format!("could not read {}", file.display()), &error))?;
+    jwt::keys(&set)
+}

@@ -1,0 +1,339 @@
+//! What each request says about who asks and what for, and how that is held to what was proved.
+//!
+//! Invariant: to whoever has no role in a namespace, what lies there is answered as what does not exist is.
+
+use tokio::sync::watch;
+use weir_access::{Caller, Subject, Visit, tokens};
+use weir_coordination::metadata::{DeletedRecord, State};
+use weir_proto::pb::access::v1 as access;
+use weir_proto::pb::client::v1 as pb;
+use weir_types::access::{Role, Secret};
+use weir_types::ids::{JobId, RequestId};
+use weir_types::quota::{QuotaLevel, check_namespace, check_owner, or_default};
+use weir_types::{Code, Result};
+
+/// A client's message.
+pub(crate) trait Request: Send + 'static {
+    /// What the gate looks at, and may change.
+    fn parts(&mut self) -> Parts<'_>;
+}
+
+/// See [`Request::parts`].
+pub(crate) struct Parts<'a> {
+    about: About<'a>,
+    request_id: Option<&'a mut String>,
+    /// Whose is what is made, or who stands in the records.
+    owner: Option<&'a mut String>,
+    /// A directory that it names.
+    directory: Option<&'a mut String>,
+    /// What it asks for that only admins may.
+    for_admins: Option<&'static str>,
+}
+
+enum About<'a> {
+    /// Something of the whole cluster, as the audit calls it.
+    Cluster(String),
+    /// A job, and where its name is looked for.
+    Job(&'a mut String, &'a mut Option<String>),
+    /// The same for a snapshot, which may have to be the caller's own.
+    Snapshot { text: &'a mut String, namespace: &'a mut Option<String>, is_own: bool },
+    /// Something that is made in a namespace, perhaps from a snapshot.
+    New { what: String, namespace: &'a mut String, from: Option<&'a mut String> },
+    /// A list; whoever answers leaves out what the caller does not see.
+    List { namespace: Option<&'a str>, owner: Option<&'a str>, level: Option<&'a str> },
+}
+
+impl<'a> Parts<'a> {
+    fn about(about: About<'a>) -> Self {
+        Self { about, request_id: None, owner: None, directory: None, for_admins: None }
+    }
+
+    fn id(self, request_id: &'a mut String) -> Self {
+        Self { request_id: Some(request_id), ..self }
+    }
+
+    fn owner(self, owner: &'a mut String) -> Self {
+        Self { owner: Some(owner), ..self }
+    }
+
+    fn directory(self, directory: Option<&'a mut String>) -> Self {
+        Self { directory: directory.filter(|directory| !directory.is_empty()), ..self }
+    }
+
+    fn for_admins(self, is_asked: bool, what: &'static str) -> Self {
+        Self { for_admins: is_asked.then_some(what), ..self }
+    }
+
+    /// Refuses what cannot be the name of an owner or a namespace.
+    pub(super) fn check_names(&self) -> Result<()> {
+        let (owner, namespace) = match &self.about {
+            About::Cluster(_) => (None, None),
+            About::Job(_, namespace) | About::Snapshot { namespace, .. } => (None, namespace.as_deref()),
+            About::New { namespace, .. } => (None, Some(namespace.as_str())),
+            About::List { namespace, owner, .. } => (*owner, *namespace),
+        };
+        let owner = owner.or(self.owner.as_ref().map(|owner| owner.as_str()));
+        owner.filter(|owner| !owner.is_empty()).map_or(Ok(()), check_owner)?;
+        namespace.filter(|namespace| !namespace.is_empty()).map_or(Ok(()), check_namespace)
+    }
+
+    /// Whether it may name a path.
+    pub(super) fn names_path(&self) -> bool {
+        self.directory.is_some() || matches!(self.about, About::New { from: Some(_), .. })
+    }
+
+    /// Makes the request the caller's own.
+    pub(super) fn own(&mut self, caller: &Caller, subject: &mut Subject) -> Result<()> {
+        subject.target = match &self.about {
+            About::Cluster(what) | About::New { what, .. } => what.clone(),
+            About::Job(text, _) => format!("job {text}"),
+            About::Snapshot { text, .. } => format!("snapshot {text}"),
+            About::List { level, .. } => level.unwrap_or_default().to_owned(),
+        };
+        self.for_admins.map_or(Ok(()), |what| caller.check_admin(what))?;
+        if let (Some(owner), Some(user)) = (&mut self.owner, caller.owner()) {
+            if owner.is_empty() {
+                user.clone_into(owner);
+            } else if *owner != user {
+                let hint = "Leave out --owner, and `owner` in the configuration file.";
+                caller.check_admin(&format!("acting as {owner}")).map_err(|error| error.with_hint(hint))?;
+            }
+        }
+        if caller.rights.is_admin() {
+            return Ok(());
+        }
+        if let Some(id) = self.request_id.as_mut().filter(|id| !id.is_empty()) {
+            // Whoever knew another's request id would be given their answer.
+            let own = Secret::new(format!("{} {}", caller.user, RequestId::new(id.as_str())?));
+            **id = String::from(tokens::hash(&own))[..32].to_owned();
+        }
+        if let (About::New { namespace, .. }, Some(only)) = (&mut self.about, caller.rights.only_namespace())
+            && namespace.is_empty()
+        {
+            only.clone_into(namespace);
+        }
+        Ok(())
+    }
+
+    /// Checks the caller's role where the thing lies; a directory that is named comes back, to be held against the roots there.
+    pub(super) fn fence(self, visit: &Visit, state: &State, subject: &mut Subject) -> Result<Option<&'a mut String>> {
+        let request = self.request_id.and_then(|id| RequestId::new(id.as_str()).ok());
+        let answered = request.and_then(|request| state.requests.get(&request)).map(|answered| &answered.reply);
+        let mut fence = Fence { caller: &visit.caller, role: visit.call.role(), state, subject };
+        match self.about {
+            About::Cluster(_) => {}
+            About::Job(text, namespace) => fence.job(text, namespace)?,
+            About::Snapshot { text, namespace, is_own } => {
+                // By its first try it may be gone, or bear another name.
+                let first = answered.and_then(|reply| reply.as_ref().ok()?.snapshot.as_ref());
+                let meant = first.map_or_else(|| text.clone(), ToString::to_string);
+                if let Some((id, lies_in)) = fence.snapshot(&meant, namespace.as_deref(), is_own)? {
+                    (*text, *namespace) = (id, Some(lies_in));
+                }
+            }
+            About::New { namespace, from, .. } => {
+                fence.check(&or_default(namespace.clone()))?;
+                match from {
+                    // The leader has its answer, though the snapshot may be gone. Should it have forgotten, this means none.
+                    Some(from) if answered.is_some() && visit.call.is_audited => from.clear(),
+                    Some(from) => return fence.restore(from, namespace),
+                    None => {}
+                }
+            }
+            About::List { namespace, level, .. } => {
+                namespace
+                    .filter(|namespace| !namespace.is_empty())
+                    .map_or(Ok(()), |namespace| fence.check(namespace))?;
+                level.map_or(Ok(()), |level| fence.level(level))?;
+            }
+        }
+        Ok(self.directory)
+    }
+}
+
+/// Finds things as they are for a caller.
+struct Fence<'a> {
+    caller: &'a Caller,
+    role: Role,
+    state: &'a State,
+    subject: &'a mut Subject,
+}
+
+impl Fence<'_> {
+    fn check(&mut self, namespace: &str) -> Result<()> {
+        namespace.clone_into(&mut self.subject.namespace);
+        self.caller.check_role(self.role, namespace)
+    }
+
+    fn job(&mut self, text: &mut String, namespace: &mut Option<String>) -> Result<()> {
+        let job = self.state.find_job_as(&self.caller.rights, text, namespace.as_deref())?;
+        self.subject.target = format!("job {} ({})", job.id, job.name);
+        self.check(&job.namespace)?;
+        (*text, *namespace) = (job.id.to_string(), Some(job.namespace.clone()));
+        Ok(())
+    }
+
+    /// Id and namespace of a snapshot, also of one that was deleted, of which the leader says when and by whom.
+    fn snapshot(&mut self, text: &str, namespace: Option<&str>, is_own: bool) -> Result<Option<(String, String)>> {
+        let rights = &self.caller.rights;
+        let (id, lies_in, owner) = match self.state.find_snapshot_as(rights, text, namespace) {
+            Ok(entry) => (&entry.id, &entry.namespace, &entry.owner),
+            Err(_) if rights.is_admin() => return Ok(None),
+            Err(error) => {
+                let is_meant =
+                    |record: &&DeletedRecord| rights.sees(&record.namespace) && record.is_called(text, namespace);
+                let deleted = self.state.retention.deleted.iter().rev().find(is_meant);
+                let record = deleted.filter(|_| error.code == Code::NotFound).ok_or(error)?;
+                (&record.snapshot, &record.namespace, &record.owner)
+            }
+        };
+        self.subject.target = format!("snapshot {id}");
+        self.check(lies_in)?;
+        if is_own {
+            self.caller.check_own(&self.subject.target, Some(owner))?;
+        }
+        Ok(Some((id.to_string(), lies_in.clone())))
+    }
+
+    /// A snapshot that a job starts from; it comes back if it is none of the catalogue, but a directory.
+    fn restore<'a>(&self, from: &'a mut String, namespace: &str) -> Result<Option<&'a mut String>> {
+        let namespace = Some(namespace).filter(|namespace| !namespace.is_empty());
+        match self.state.find_snapshot_as(&self.caller.rights, from, namespace) {
+            Ok(entry) => {
+                self.caller.check_role(self.role, &entry.namespace)?;
+                *from = entry.id.to_string();
+                Ok(None)
+            }
+            Err(_) if from.starts_with('/') || from.contains("://") => Ok(Some(from)),
+            Err(error) => Err(error.with_hint("Give a snapshot's id, or the absolute path of its directory.")),
+        }
+    }
+
+    fn level(&self, text: &str) -> Result<()> {
+        // What it reads as may not be what it is found to mean.
+        let seen = |level: QuotaLevel| sees_level(self.caller, &level);
+        if seen(text.parse()?) && self.state.find_level(text).is_ok_and(seen) {
+            return Ok(());
+        }
+        Err(self.caller.denied(format!("{text} lies in no namespace that {} has a role in", self.caller.user)))
+    }
+}
+
+/// Whether the quota or policy of a level is somebody's business.
+pub(super) fn sees_level(caller: &Caller, level: &QuotaLevel) -> bool {
+    match level {
+        QuotaLevel::Owner(owner) if *owner == caller.user => true,
+        level => level.namespace().map_or(caller.rights.is_admin(), |namespace| caller.rights.sees(namespace)),
+    }
+}
+
+macro_rules! requests {
+    ($($message:ty: |$request:pat_param| $parts:expr;)+) => {$(
+        impl Request for $message {
+            fn parts(&mut self) -> Parts<'_> {
+                let $request = self;
+                $parts
+            }
+        }
+    )+};
+}
+
+requests! {
+    pb::SubmitRequest: |r| new(format!("script {}", r.name.as_deref().unwrap_or("without a name")), &mut r.namespace, r.restore_from.as_mut())
+        .id(&mut r.request_id).owner(&mut r.owner).for_admins(!r.client.is_empty(), "sending rows to another call");
+    pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner);
+    pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
+        .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory));
+    pb::JobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
+    pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
+    pb::StopJobRequest: |r| job(&mut r.job, &mut r.namespace)
+        .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut());
+    pb::TriggerSnapshotRequest: |r| job(&mut r.job, &mut r.namespace)
+        .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut())
+        .for_admins(r.evict_oldest, "evicting savepoints, which may be anybody's,");
+    pb::SnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, false);
+    pb::AnnotateSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true).id(&mut r.request_id);
+    pb::DeleteSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true)
+        .id(&mut r.request_id).owner(&mut r.owner).for_admins(r.force, "force");
+    pb::RequestRef: |r| cluster(String::new()).id(&mut r.request_id);
+    pb::ListJobsRequest: |r| list(&r.namespace, &None, &None);
+    pb::ListSnapshotsRequest: |r| list(&r.namespace, &r.owner, &None);
+    pb::ListDeletedRequest: |r| list(&r.namespace, &None, &None);
+    pb::ListQuotasRequest: |r| list(&r.namespace, &None, &r.level);
+    pb::ListPoliciesRequest: |r| list(&r.namespace, &None, &r.level);
+    pb::SetQuotaRequest: |r| cluster(tried(format!("quota {}", r.level), r.dry_run));
+    pb::SetPolicyRequest: |r| cluster(tried(format!("policy {}", r.level), r.dry_run)).owner(&mut r.owner);
+    pb::RemovePolicyRequest: |r| cluster(format!("policy {}", r.level)).owner(&mut r.owner);
+    pb::CollectGarbageRequest: |r| cluster(tried("garbage".to_owned(), r.dry_run));
+    pb::AddMemberRequest: |r| cluster(format!("member {} at {}", r.id, r.address));
+    pb::RemoveMemberRequest: |r| cluster(format!("member {}", r.id));
+    access::CreateTokenRequest: |r| cluster(format!("token for {} as {}", r.user, r.roles.join(", ")));
+    // Somebody may give the token itself in place of its id.
+    access::RevokeTokenRequest: |r| cluster(format!("token {:.12}", r.id));
+}
+
+fn cluster(what: String) -> Parts<'static> {
+    Parts::about(About::Cluster(what))
+}
+
+fn job<'a>(text: &'a mut String, namespace: &'a mut Option<String>) -> Parts<'a> {
+    Parts::about(About::Job(text, namespace))
+}
+
+fn snapshot<'a>(text: &'a mut String, namespace: &'a mut Option<String>, is_own: bool) -> Parts<'a> {
+    Parts::about(About::Snapshot { text, namespace, is_own })
+}
+
+fn new<'a>(what: String, namespace: &'a mut String, from: Option<&'a mut String>) -> Parts<'a> {
+    Parts::about(About::New { what, namespace, from })
+}
+
+fn list<'a>(namespace: &'a Option<String>, owner: &'a Option<String>, level: &'a Option<String>) -> Parts<'a> {
+    Parts::about(About::List { namespace: namespace.as_deref(), owner: owner.as_deref(), level: level.as_deref() })
+}
+
+fn tried(what: String, is_dry_run: bool) -> String {
+    if is_dry_run { what + " (dry run)" } else { what }
+}
+
+/// A reply.
+pub(crate) trait Made: Send + 'static {
+    /// What it says has come to be, for the audit.
+    fn made(&self) -> String {
+        String::new()
+    }
+}
+
+impl Made for pb::SubmitReply {
+    fn made(&self) -> String {
+        format!("job {} ({})", self.job_id, self.name)
+    }
+}
+
+impl Made for pb::Snapshot {
+    fn made(&self) -> String {
+        format!("snapshot {}", self.id)
+    }
+}
+
+impl Made for pb::RescaleJobReply {
+    fn made(&self) -> String {
+        format!("parallelism {}", self.to)
+    }
+}
+
+impl Made for access::TokenReply {
+    fn made(&self) -> String {
+        self.token.as_ref().map(|token| format!("token {} of {}", token.id, token.user)).unwrap_or_default()
+    }
+}
+
+macro_rules! nothing_made {
+    ($($reply:ident),+) => {$(impl Made for pb::$reply {})+};
+}
+
+nothing_made!(CollectGarbageReply, DeleteSnapshotReply, JobDetail, ListDeletedReply, ListJobsReply, ListMembersReply);
+nothing_made!(ListPoliciesReply, ListQuotasReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
+nothing_made!(SnapshotExplanation, SnapshotProgress, VerifySnapshotReply);
+impl Made for () {}
+impl Made for (JobId, watch::Receiver<u64>) {}

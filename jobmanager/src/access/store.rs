@@ -1,0 +1,87 @@
+//! How the stream store learns who may come in: the leader tells it the whole keyring, whenever that changes and once in a while.
+//!
+//! Invariant: a job's token is good for the streams in its graph, until the job has ended.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use weir_access::{JobStreams, JobToken, Keyring, tokens};
+use weir_coordination::metadata::JobRecord;
+use weir_store_client::StoreClient;
+use weir_types::access::Secret;
+use weir_types::ids::JobId;
+use weir_types::{Error, Result};
+
+use super::Gate;
+use super::reach::{stream, tables};
+
+/// How often the store is told what it knows, for it may have been replaced; and how often one that does not answer is tried.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long whoever has changed a token waits for the store to hear of it.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Changes, counted.
+#[derive(Default)]
+pub(super) struct Telling {
+    made: watch::Sender<u64>,
+    /// Up to which one the store was last told, and whether it has answered.
+    tried: watch::Sender<(u64, bool)>,
+}
+
+impl Gate {
+    /// The keyring may have changed.
+    pub(crate) fn tell_store(&self) {
+        self.0.telling.made.send_modify(|made| *made += 1);
+    }
+
+    /// The same; says whether the store knows it by now.
+    pub(crate) async fn store_is_told(&self) -> bool {
+        self.tell_store();
+        let (made, mut tried) = (*self.0.telling.made.borrow(), self.0.telling.tried.subscribe());
+        let tried = tokio::time::timeout(PATIENCE, tried.wait_for(|(up_to, _)| *up_to >= made)).await;
+        tried.is_ok_and(|tried| tried.is_ok_and(|tried| tried.1))
+    }
+
+    /// What a job proves itself with at the store; none: security is off.
+    pub(crate) fn token_of(&self, job: &JobId) -> Option<Secret> {
+        let token = self.state(|state| state.access.job_key.as_ref().map(|key| tokens::of_job(key, job)));
+        token.ok().flatten().filter(|_| self.0.is_secured)
+    }
+
+    /// Keeps the store told, for as long as this JobManager leads; never ends.
+    pub(crate) async fn keep_store_told(&self, store: &StoreClient) {
+        let mut made = self.0.telling.made.subscribe();
+        loop {
+            let up_to = *made.borrow_and_update();
+            let told = async { store.set_keyring(self.keyring()?).await }.await;
+            let is_told =
+                told.inspect_err(|error| tracing::debug!(%error, "could not tell the store who may come in")).is_ok();
+            self.0.telling.tried.send_replace((up_to, is_told));
+            let pause = if is_told { REPEAT_INTERVAL } else { RETRY_INTERVAL };
+            let _changed_or_due = tokio::time::timeout(pause, made.changed()).await;
+        }
+    }
+
+    fn keyring(&self) -> Result<String> {
+        let mut keyring = Keyring::clone(&self.0.keys.keyring());
+        self.state(|state| {
+            keyring.tokens = state.access.tokens.clone();
+            let Some(key) = &state.access.job_key else { return };
+            let live = state.jobs.values().filter(|job| !job.state.is_terminal() && job.graph.has_streams());
+            keyring.jobs = live.map(|job| (tokens::hash(&tokens::of_job(key, &job.id)), job_token(job))).collect();
+        })?;
+        serde_json::to_string(&keyring)
+            .map_err(|error| Error::internal("could not encode the keyring").with_detail(error.to_string()))
+    }
+}
+
+fn job_token(job: &JobRecord) -> JobToken {
+    let streams = |are_written: bool| {
+        let tables = tables(&job.graph).filter(|(_, is_written)| *is_written == are_written);
+        tables.filter_map(|(table, _)| stream(table).ok()?).collect()
+    };
+    let streams = JobStreams { job: job.id.clone(), reads: streams(false), writes: streams(true) };
+    JobToken { owner: job.owner.clone(), streams }
+}

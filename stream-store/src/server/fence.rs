@@ -1,0 +1,205 @@
+//! Which stream or reader group each request is about, and whether its caller may do that there. A stream's scope is its namespace; a
+//! group lies where its stream does.
+//!
+//! Invariant: no answer tells whether a stream of another namespace exists, and of its groups no more than that a name is taken.
+
+use tonic::{Request, Status};
+use weir_access::{Door, Subject, Visit};
+use weir_proto::pb::store::v1 as pb;
+use weir_store_client::wire::TERM_HEADER;
+use weir_types::access::{Outcome, Role};
+use weir_types::ids::GroupName;
+use weir_types::stream::StreamName;
+use weir_types::{Code, Error, Result};
+
+use super::Context;
+use super::door::StoreDoor;
+use super::streams::status;
+use crate::group::no_group;
+
+/// A client's message.
+pub(super) trait Message: Send + Sync {
+    /// What it wants.
+    fn wants(&self) -> Wants<'_>;
+}
+
+/// See [`Message::wants`].
+pub(super) struct Wants<'a> {
+    about: About<'a>,
+    /// It destroys what is there, which has to be the caller's own.
+    is_own: bool,
+    /// What it asks for that only admins may.
+    for_admins: Option<&'static str>,
+}
+
+enum About<'a> {
+    Stream(&'a str),
+    Group(&'a str),
+    NewGroup { name: &'a str, stream: &'a str },
+}
+
+/// A call that was let in. If it is one for the audit, that has a line of it, also if its caller goes away.
+pub(super) struct Pass {
+    pub(super) visit: Visit,
+    pub(super) subject: Subject,
+    /// None: there is to be no line, or it is written.
+    door: Option<StoreDoor>,
+}
+
+impl Pass {
+    /// The call has come to its end.
+    pub(super) fn end<T>(mut self, result: Result<T>) -> Result<T, Status> {
+        match &result {
+            Ok(_) => self.note(Outcome::Done, ""),
+            Err(error) => self.note(Outcome::Failed, &error.message),
+        }
+        result.map_err(status)
+    }
+
+    fn note(&mut self, outcome: Outcome, detail: &str) {
+        if let Some(door) = self.door.take() {
+            door.trail().write(&self.visit.record(&self.subject, outcome, detail));
+        }
+    }
+}
+
+impl Drop for Pass {
+    fn drop(&mut self) {
+        self.note(Outcome::Begun, "");
+    }
+}
+
+impl Context {
+    /// The message of a call that may be carried out.
+    pub(super) async fn admit<M: Message>(&self, request: Request<M>) -> Result<M, Status> {
+        Ok(self.pass(request).await?.0)
+    }
+
+    /// The same for a call that is audited.
+    pub(super) async fn pass<M: Message>(&self, request: Request<M>) -> Result<(M, Pass), Status> {
+        let visit = Visit::of(&request).map_err(status)?;
+        // What leaders do with every checkpoint is nobody's deed.
+        let is_audited =
+            visit.call.is_audited && visit.caller.is_checked() && !request.metadata().contains_key(TERM_HEADER);
+        let message = request.into_inner();
+        let subject = self.check(&visit, &message).await.map_err(status)?;
+        Ok((message, Pass { visit, subject, door: is_audited.then(|| self.door.clone()) }))
+    }
+
+    /// Checks one message of a call, and says what it is about.
+    pub(super) async fn check(&self, visit: &Visit, message: &impl Message) -> Result<Subject> {
+        let mut subject = Subject::default();
+        if visit.caller.rights.is_admin() && !visit.call.is_audited {
+            return Ok(subject);
+        }
+        match self.fence(visit, message.wants(), &mut subject).await {
+            Err(error) if error.code == Code::PermissionDenied || !subject.namespace.is_empty() => {
+                self.door.refused(visit.record(&subject, Outcome::Refused, &error.message)).await;
+                Err(error)
+            }
+            fenced => fenced.map(|()| subject),
+        }
+    }
+
+    async fn fence(&self, visit: &Visit, wants: Wants<'_>, subject: &mut Subject) -> Result<()> {
+        let caller = &visit.caller;
+        let mut check = |stream: &StreamName, target: String| {
+            *subject = Subject { namespace: stream.scope().to_owned(), target };
+            visit.check_stream(stream)
+        };
+        match wants.about {
+            About::Stream(name) => {
+                let stream: StreamName = name.parse()?;
+                check(&stream, format!("stream {stream}"))?;
+            }
+            About::Group(name) => {
+                let name = GroupName::new(name)?;
+                let group = match self.store.describe_group(&name) {
+                    // A damaged one can be deleted.
+                    Err(_) if caller.rights.is_admin() => {
+                        subject.target = format!("group {name}");
+                        return Ok(());
+                    }
+                    group => group.map_err(|_| no_group(&name))?,
+                };
+                let checked = check(&group.stream, format!("group {name}"));
+                checked
+                    .map_err(|error| if caller.rights.sees(group.stream.scope()) { error } else { no_group(&name) })?;
+                if visit.call.role() > Role::Viewer && group.mode.job().is_some() {
+                    caller.check_admin("changing the reader group of a job")?;
+                }
+            }
+            About::NewGroup { name, stream } => {
+                let name = GroupName::new(name)?;
+                check(&stream.parse()?, format!("group {name}"))?;
+                if self.store.describe_group(&name).is_ok_and(|group| !caller.rights.sees(group.stream.scope())) {
+                    return Err(Error::new(Code::AlreadyExists, format!("the name of reader group {name} is taken")));
+                }
+            }
+        }
+        wants.for_admins.map_or(Ok(()), |what| caller.check_admin(what))?;
+        if !wants.is_own || caller.rights.is_admin() {
+            return Ok(());
+        }
+        if let About::Stream(name) = wants.about {
+            self.store.describe_stream(&name.parse()?)?;
+        }
+        caller.check_own(&subject.target, self.door.owners().of(&subject.target).await.as_deref())
+    }
+}
+
+impl<'a> Wants<'a> {
+    fn about(about: About<'a>) -> Self {
+        Self { about, is_own: false, for_admins: None }
+    }
+
+    fn own(self) -> Self {
+        Self { is_own: true, ..self }
+    }
+
+    fn forced(self, is_forced: bool) -> Self {
+        Self { for_admins: self.for_admins.or(is_forced.then_some("force")), ..self }
+    }
+
+    fn for_a_job(self, is_so: bool) -> Self {
+        Self { for_admins: self.for_admins.or(is_so.then_some("acting for a job")), ..self }
+    }
+}
+
+fn stream(name: &str) -> Wants<'_> {
+    Wants::about(About::Stream(name))
+}
+
+fn group(name: &str) -> Wants<'_> {
+    Wants::about(About::Group(name))
+}
+
+fn is_job(actor: Option<&pb::Actor>) -> bool {
+    matches!(actor, Some(pb::Actor { kind: Some(pb::actor::Kind::Job(_)) }))
+}
+
+macro_rules! messages {
+    ($($($message:ident),+: |$request:ident| $wants:expr;)+) => {$($(
+        impl Message for pb::$message {
+            fn wants(&self) -> Wants<'_> {
+                let $request = self;
+                $wants
+            }
+        }
+    )+)+};
+}
+
+messages! {
+    StreamRef, CreateStreamRequest, AppendRequest, ReadOpen, FenceProducersRequest: |r| stream(&r.stream);
+    TransactionSpec, TransactionRef, PrepareTransactionRequest, DecideTransactionsRequest: |r| stream(&r.stream);
+    FamilyDecision, AcknowledgeTransactionsRequest, CreatePinRequest, DeletePinRequest: |r| stream(&r.stream);
+    DeleteStreamRequest, TruncateRequest: |r| stream(&r.stream).own().forced(r.force);
+    GroupSpec: |r| Wants::about(About::NewGroup { name: &r.name, stream: &r.stream }).for_a_job(r.job.is_some());
+    GroupRef, JoinRequest, MemberPositions, WatchMemberRequest, AssignRequest: |r| group(&r.group);
+    StartCheckpointRequest: |r| group(&r.group)
+        .for_a_job(matches!(r.owner, Some(pb::CheckpointOwner { kind: Some(pb::checkpoint_owner::Kind::Job(_)) })));
+    AckCheckpointRequest, CommitPositionsRequest: |r| group(&r.group).for_a_job(is_job(r.by.as_ref()));
+    EndCheckpointRequest: |r| group(&r.group).for_a_job(r.job.is_some());
+    ResetRequest: |r| group(&r.group).own().for_a_job(r.job.is_some());
+    DeleteGroupRequest: |r| group(&r.group).own().forced(r.force).for_a_job(r.job.is_some());
+}
