@@ -269,9 +269,12 @@ impl Streams for StreamsService {
 mod tests {
     use futures::FutureExt;
     use tokio_util::sync::CancellationToken;
+    use weir_access::calls;
+    use weir_net::Peer;
     use weir_types::store::StreamOptions;
 
     use super::*;
+    use crate::server::StoreDoor;
     use crate::{Store, StoreConfig};
 
     #[tokio::test]
@@ -281,8 +284,16 @@ mod tests {
         let name: StreamName = "s/t".parse().unwrap();
         store.create_stream(&name, StreamOptions::new(1), false).await.unwrap();
         let stream = store.inner.stream(&name).unwrap();
-        let service = StreamsService(Context { store, stopping: CancellationToken::new() });
-        let list = || service.list_pins(Request::new(pb::StreamRef { stream: name.to_string() }));
+        let door = StoreDoor::open(&store);
+        let peer = Peer { address: ([127, 0, 0, 1], 1).into(), secured: false, tls: false, node: None, os_user: None };
+        let call = calls::find("weir.store.v1.Streams", "ListPins").unwrap();
+        let visit = weir_access::admit(&door, call, &peer, &Default::default()).await.unwrap();
+        let service = StreamsService(Context { store, door, stopping: CancellationToken::new() });
+        let list = || {
+            let mut request = Request::new(pb::StreamRef { stream: name.to_string() });
+            request.extensions_mut().insert(visit.clone());
+            service.list_pins(request)
+        };
         {
             let _written = stream.pins.lock();
             assert!(list().now_or_never().is_none());
