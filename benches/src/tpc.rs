@@ -37,6 +37,9 @@ struct Arguments {
     /// The process of that engine whose CPU seconds count
     #[arg(long)]
     peer_pid: Option<u32>,
+    /// Run the scripts in that engine alone
+    #[arg(long, requires = "peer")]
+    peer_only: bool,
 }
 
 struct Measured {
@@ -64,11 +67,17 @@ async fn all(arguments: Arguments) -> Result<()> {
                 }
                 let file = tables.path().join("job.sql");
                 std::fs::write(&file, suite.in_files(!arguments.no_keys, tables.path()) + &into_nothing(query))?;
-                let Measured { changes, handed_on, cpu_seconds, peak_mib } = measured(&file, &arguments.set).await?;
+                let own = if arguments.peer_only {
+                    "| | |".to_owned()
+                } else {
+                    let Measured { changes, handed_on, cpu_seconds, peak_mib } =
+                        measured(&file, &arguments.set).await?;
+                    format!("{changes} | {handed_on} | {cpu_seconds:.2} | {peak_mib:.0}")
+                };
                 let peer =
                     arguments.peer.as_ref().zip(arguments.peer_pid).map(|(command, pid)| peer(command, pid, &file));
                 let peer = peer.transpose()?.flatten().map(|seconds| format!("{seconds:.2}")).unwrap_or_default();
-                println!("| {name} | {scale} | {changes} | {handed_on} | {cpu_seconds:.2} | {peak_mib:.0} | {peer} |");
+                println!("| {name} | {scale} | {own} | {peer} |");
             }
         }
     }
