@@ -94,6 +94,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
         connector,
         scan_schema: schema.schema(),
         metadata: BTreeMap::new(),
+        split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

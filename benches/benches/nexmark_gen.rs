@@ -87,6 +87,7 @@ fn generate(criterion: &mut Criterion) {
             connector: ConnectorSpec { kind: KIND, options: BTreeMap::from(options) },
             scan_schema: scan(columns),
             metadata: BTreeMap::new(),
+            split_filter: None,
             pushed_filters: kind
                 .map(|kind| PushedFilter { column: "event_type".to_owned(), values: vec![kind] })
                 .into_iter()

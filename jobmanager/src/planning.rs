@@ -15,7 +15,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_sql::{Joins, LEGACY_TYPES, PlanContext, Planned};
 use weir_store_client::StoreClient;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{ConnectorSpec, JobGraph};
 use weir_types::ids::{JobId, RequestId};
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
@@ -44,13 +44,15 @@ pub(crate) struct Planner {
     at_once: Arc<Semaphore>,
     /// It knows what is declared for all scripts.
     node: Node<Machine>,
+    /// It says how large streams are.
+    store: StoreClient,
     /// What was planned to see what it is, and is about to be submitted, by its request.
     ahead: Arc<Mutex<BTreeMap<String, Planned>>>,
 }
 
 impl Planner {
-    pub(crate) fn new(node: Node<Machine>) -> Self {
-        Self { at_once: Arc::new(Semaphore::new(AT_ONCE)), node, ahead: Arc::default() }
+    pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
+        Self { at_once: Arc::new(Semaphore::new(AT_ONCE)), node, store, ahead: Arc::default() }
     }
 
     /// The log that it knows.
@@ -68,12 +70,14 @@ impl Planner {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner).remove(request_id)
     }
 
-    /// Plans a script with the options of a request.
-    pub(crate) async fn plan(&self, request: &pb::SubmitRequest) -> Result<Planned> {
+    /// Plans a script with the options of a request; a second time if the sizes of tables have a say.
+    pub(crate) async fn plan(&self, request: &pb::SubmitRequest, reach: &Reach) -> Result<Planned> {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
-        self.plan_with(request, Joins::Anew).await
+        let planned = self.plan_with(request, Joins::Anew, Vec::new()).await?;
+        let sizes = reach.sizes(&self.store, &planned.weighed).await;
+        if sizes.is_empty() { Ok(planned) } else { self.plan_with(request, Joins::Anew, sizes).await }
     }
 
     /// The plan of a request's script that a snapshot fits best, of which that of a new job is one.
@@ -87,12 +91,17 @@ impl Planner {
         let plan = |joins: Joins, has_legacy_types: bool| {
             let mut request = request.clone();
             request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
-            async move { self.plan_with(&request, joins).await }
+            async move { self.plan_with(&request, joins, Vec::new()).await }
         };
         fit::fitted(held, anew, has_chosen_types, plan).await
     }
 
-    async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins) -> Result<Planned> {
+    async fn plan_with(
+        &self,
+        request: &pb::SubmitRequest,
+        joins: Joins,
+        sizes: Vec<(ConnectorSpec, u64)>,
+    ) -> Result<Planned> {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
@@ -106,6 +115,7 @@ impl Planner {
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
             joins,
+            sizes,
         };
         let permit = self.at_once.clone().acquire_owned().await;
         let mut planned = storage::blocking(move || {
@@ -258,7 +268,7 @@ fn judged(
 
 /// The job that a script asks for, under a new id.
 async fn script(planner: &Planner, request: &pb::SubmitRequest, reach: &Reach) -> Result<(JobId, Planned, JobGraph)> {
-    let mut planned = planner.plan(request).await?;
+    let mut planned = planner.plan(request, reach).await?;
     let mut graph = planned.graph.take().filter(|_| !planned.is_explain).ok_or_else(|| {
         Error::new(Code::InvalidSql, "the script has nothing to run")
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")

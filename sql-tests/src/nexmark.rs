@@ -137,6 +137,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
             connector,
             scan_schema: Arc::clone(&schema),
             metadata: Default::default(),
+            split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
             watermark: None,

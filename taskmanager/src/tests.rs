@@ -88,6 +88,7 @@ fn graph(exchange: Exchange, parallelism: u32) -> JobGraph {
         connector: connector(nexmark::KIND),
         scan_schema: schema(),
         metadata: BTreeMap::new(),
+        split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

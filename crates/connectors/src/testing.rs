@@ -68,6 +68,7 @@ impl Table {
                 connector: self.connector.clone(),
                 scan_schema: Arc::clone(&self.schema),
                 metadata: self.metadata.clone(),
+                split_filter: None,
                 pushed_filters: Vec::new(),
                 calc: None,
                 watermark: None,

@@ -81,6 +81,7 @@ pub(crate) fn source(id: u32, table: &str, delay_ms: Option<i64>) -> Operator {
             connector: connector(nexmark::KIND),
             scan_schema: schema(),
             metadata: BTreeMap::new(),
+            split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
             watermark: delay_ms.map(|delay| WatermarkSpec { column: 1, expr: expr(), constant_delay_ms: Some(delay) }),

@@ -9,7 +9,7 @@ use datafusion::common::ScalarValue;
 /// Seconds of a day.
 pub const DAY: i64 = 86_400;
 
-/// A time zone by its IANA name, by one of Java's short names (`PST`), or by whole hours from UTC, such as `GMT+08:00`.
+/// A time zone by its IANA name, by one of Java's short names (`PST`), or by how far it is from UTC, such as `GMT+08:00`.
 pub fn zone(name: &str) -> Option<Tz> {
     if let Ok(zone) = name.parse() {
         return Some(zone);
@@ -18,6 +18,9 @@ pub fn zone(name: &str) -> Option<Tz> {
         return name.parse().ok();
     }
     let offset = name.strip_prefix("GMT").or(name.strip_prefix("UTC")).unwrap_or(name);
+    if let Some((_, zone)) = PARTS_OF_HOURS.iter().find(|(minutes, _)| fixed_offset(name) == Some(minutes * 60)) {
+        return Some(*zone);
+    }
     let (sign, hours) = match offset.split_at_checked(1)? {
         // IANA's names count the other way round.
         ("+", hours) => ('-', hours),
@@ -41,6 +44,16 @@ pub fn fixed_offset(name: &str) -> Option<i64> {
     };
     (cursor.rest.is_empty() && hours < 24 && minutes < 60).then(|| sign * i64::from(hours * 3600 + minutes * 60))
 }
+
+/// Zones that stay so many minutes east of UTC, which are no whole hours.
+const PARTS_OF_HOURS: [(i64, Tz); 6] = [
+    (-570, Tz::Pacific__Marquesas),
+    (270, Tz::Asia__Kabul),
+    (330, Tz::Asia__Kolkata),
+    (345, Tz::Asia__Kathmandu),
+    (390, Tz::Asia__Yangon),
+    (570, Tz::Australia__Darwin),
+];
 
 /// Java's short names that IANA does not have.
 const SHORT_NAMES: [(&str, &str); 25] = [
@@ -345,13 +358,14 @@ pub fn parse_local(text: &str) -> Option<Local> {
     instant(parse_exact(text)?, Tz::UTC)
 }
 
-/// `yyyy-MM-dd`, or the date of a timestamp, as days. As in Flink, a month or year alone is its first day.
+/// `yyyy-MM-dd`, or the date of a timestamp, as days. As in Flink, a month or year alone is its first day, and 24 is the year 24.
 pub fn parse_date(text: &str) -> Option<i32> {
     let local = parse_exact(text).map(|(local, _)| local).or_else(|| {
         let mut cursor = Cursor { rest: text.trim().as_bytes() };
-        let year = cursor.year()?;
-        let month = if cursor.byte(b'-').is_some() { cursor.number(1, 2)? } else { 1 };
-        if cursor.rest.is_empty() { Local::from_parts((year, month, 1), (0, 0, 0), 0) } else { None }
+        let year = i64::from(cursor.number(1, 4)?);
+        let mut part = || if cursor.byte(b'-').is_some() { cursor.number(1, 2) } else { Some(1) };
+        let date = (year, part()?, part()?);
+        if cursor.rest.is_empty() { Local::from_parts(date, (0, 0, 0), 0) } else { None }
     });
     i32::try_from(local?.days()).ok()
 }
@@ -393,6 +407,28 @@ pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
         }
     };
     Some(Local { seconds: local.seconds - i64::from(offset), ..local })
+}
+
+/// The same, but in an overlap the later one.
+pub fn last_from_local(local: Local, zone: Tz) -> Option<Local> {
+    match zone.offset_from_local_datetime(&naive(local)?).latest() {
+        Some(offset) => Some(Local { seconds: local.seconds - i64::from(offset.fix().local_minus_utc()), ..local }),
+        None => from_local(local, zone),
+    }
+}
+
+/// How many ms east of UTC a zone is, if its clocks are only ever set by multiples of a period. The years from 1992 to 2037 count.
+pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
+    let east_ms = |days: i64| {
+        let instant = Local { seconds: days * DAY, nanos: 0 };
+        Some((to_local(instant, zone)?.seconds - instant.seconds) * 1000)
+    };
+    let (first, last) = (days_from_civil(1992, 1, 1), days_from_civil(2038, 1, 1));
+    let found = east_ms(last)?;
+    (first..last)
+        .step_by(7)
+        .all(|days| east_ms(days).is_some_and(|other| (other - found) % period_ms == 0))
+        .then_some(found)
 }
 
 /// What clocks of a zone show at an instant.

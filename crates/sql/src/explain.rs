@@ -11,6 +11,7 @@ use arrow::datatypes::SchemaRef;
 use serde_json::{Value, json};
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
+use weir_types::changelog::Changelog;
 use weir_types::graph::{
     AggregateSpec, CalcSpec, Edge, Exchange, Frame, JobGraph, JoinSpec, Operator, OperatorSpec, Output, OverMode,
     SourceSpec, TimeBounds, WindowAggregateSpec, WindowColumn, WindowSpec,
@@ -33,12 +34,42 @@ pub(crate) fn result_table(columns: &[Column], location: Location) -> Table {
         primary_key: Vec::new(),
         connector: weir_connector_kinds::results(None),
         late_rows_table: None,
+        idle_timeout_ms: None,
         time_zone: "UTC".to_owned(),
     }
 }
 
-/// The chain of each operator, with its number of subtasks.
-type Chains = BTreeMap<OperatorId, (ChainId, Parallelism)>;
+/// What is shown of each operator, found for all of them at once.
+struct Wiring<'g> {
+    graph: &'g JobGraph,
+    /// With their numbers of subtasks.
+    chains: BTreeMap<OperatorId, (ChainId, Parallelism)>,
+    inputs: BTreeMap<OperatorId, Vec<&'g Edge>>,
+    changelogs: BTreeMap<OperatorId, Changelog>,
+}
+
+impl<'g> Wiring<'g> {
+    fn of(graph: &'g JobGraph) -> Self {
+        Self {
+            graph,
+            chains: graph.chain_of_each(),
+            inputs: graph.inputs_of_each(),
+            changelogs: graph.changelog_of_each(),
+        }
+    }
+
+    fn inputs(&self, operator: &Operator) -> impl Iterator<Item = &'g Edge> {
+        self.inputs.get(&operator.id).into_iter().flatten().copied()
+    }
+
+    fn input_schema(&self, operator: &Operator) -> Option<&'g SchemaRef> {
+        self.graph.edge_schema(self.inputs(operator).find(|edge| edge.input == 0)?)
+    }
+
+    fn changelog(&self, operator: &Operator) -> Changelog {
+        self.changelogs.get(&operator.id).copied().unwrap_or(Changelog::INSERTS)
+    }
+}
 
 /// Why joins are where they are.
 pub(crate) type Reasons = BTreeMap<OperatorUid, String>;
@@ -49,12 +80,12 @@ fn reason<'r>(reasons: &'r Reasons, operator: &Operator) -> Option<&'r String> {
 
 /// The plan for people.
 pub(crate) fn text(graph: &JobGraph, reasons: &Reasons) -> String {
-    let chains = graph.chain_of_each();
+    let wiring = Wiring::of(graph);
     let mut out = String::new();
     let mut shown = BTreeSet::new();
     for operator in &graph.operators {
         if matches!(operator.spec, OperatorSpec::Sink(_)) {
-            tree(graph, &chains, operator, None, 0, &mut shown, &mut out);
+            tree(&wiring, operator, None, 0, &mut shown, &mut out);
         }
     }
     let joins = graph.operators.iter().filter_map(|operator| Some((operator.id, reason(reasons, operator)?)));
@@ -66,20 +97,26 @@ pub(crate) fn text(graph: &JobGraph, reasons: &Reasons) -> String {
 }
 
 fn tree(
-    graph: &JobGraph,
-    chains: &Chains,
+    wiring: &Wiring<'_>,
     operator: &Operator,
     edge: Option<&Edge>,
     depth: usize,
     shown: &mut BTreeSet<OperatorId>,
     out: &mut String,
 ) {
+    let Wiring { graph, chains, .. } = wiring;
     let parallelism = chains.get(&operator.id).map_or(graph.options.parallelism, |(_, parallelism)| *parallelism);
     let indent = "  ".repeat(depth);
     let via = edge.map(|edge| exchange(graph, edge)).unwrap_or_default();
-    let input = graph.input_schema(operator.id, 0);
+    let input = wiring.input_schema(operator);
     // Writing to a String cannot fail.
-    let _ = write!(out, "{indent}[{}] {}{}", operator.id, line(operator, input), changelog_note(graph, operator));
+    let _ = write!(
+        out,
+        "{indent}[{}] {}{}",
+        operator.id,
+        line(operator, input),
+        changelog_note(wiring.changelog(operator), operator)
+    );
     if !shown.insert(operator.id) {
         let _ = writeln!(out, "{via} (see above)");
         return;
@@ -88,9 +125,9 @@ fn tree(
     for detail in details(operator, input).into_iter().chain(lifetime(graph, operator)) {
         let _ = writeln!(out, "{indent}      {detail}");
     }
-    for edge in graph.inputs(operator.id) {
+    for edge in wiring.inputs(operator) {
         if let Some(input) = graph.operator(edge.from) {
-            tree(graph, chains, input, Some(edge), depth + 1, shown, out);
+            tree(wiring, input, Some(edge), depth + 1, shown, out);
         }
     }
 }
@@ -172,8 +209,7 @@ fn lifetime(graph: &JobGraph, operator: &Operator) -> Option<String> {
 }
 
 /// The changes that flow out of an operator, or into a sink. Those that make inserts only need no note, but sinks.
-fn changelog_note(graph: &JobGraph, operator: &Operator) -> String {
-    let changelog = graph.changelog(operator.id);
+fn changelog_note(changelog: Changelog, operator: &Operator) -> String {
     match operator.spec {
         OperatorSpec::Sink(_) => format!(" changelogMode={changelog}"),
         _ if changelog.is_inserts() => String::new(),
@@ -228,6 +264,7 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         let values: Vec<String> = filter.values.iter().map(ToString::to_string).collect();
         details.push(format!("pushed filter: {} IN ({})", filter.column, values.join(", ")));
     }
+    details.extend(source.split_filter.iter().map(|filter| format!("only files with: {}", filter.text)));
     details.extend(source.calc.iter().flat_map(|calc| calc_details(calc, output)));
     if let Some(watermark) = &source.watermark {
         let name = output.field(watermark.column).name();
@@ -292,17 +329,16 @@ fn calls_text(calls: &[AggregateSpec], input: Option<&SchemaRef>) -> Option<Stri
 
 /// The plan for programs.
 pub(crate) fn json(graph: &JobGraph, reasons: &Reasons) -> Value {
-    let chains = graph.chain_of_each();
+    let wiring = Wiring::of(graph);
     let operators: Vec<Value> = graph
         .operators
         .iter()
         .map(|operator| {
-            let input = graph.input_schema(operator.id, 0);
-            let inputs: Vec<Value> = graph
-                .inputs(operator.id)
+            let input = wiring.input_schema(operator);
+            let inputs: Vec<Value> = wiring.inputs(operator)
                 .map(|edge| json!({ "from": edge.from, "output": edge.output, "input": edge.input, "exchange": edge.exchange }))
                 .collect();
-            let chain = chains.get(&operator.id);
+            let chain = wiring.chains.get(&operator.id);
             let mut shown = json!({
                 "id": operator.id,
                 "uid": operator.uid,
@@ -310,7 +346,7 @@ pub(crate) fn json(graph: &JobGraph, reasons: &Reasons) -> Value {
                 "chain": chain.map(|(chain, _)| chain.0),
                 "parallelism": chain.map(|(_, parallelism)| parallelism),
                 "operator": line(operator, input),
-                "changelog_mode": graph.changelog(operator.id).to_string(),
+                "changelog_mode": wiring.changelog(operator).to_string(),
                 "details": details(operator, input),
                 "columns": operator.schema.fields().iter()
                     .map(|field| json!({ "name": field.name(), "type": types::column(field) })).collect::<Vec<_>>(),

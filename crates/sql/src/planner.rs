@@ -4,14 +4,15 @@ mod declare;
 mod inherited;
 mod sorted;
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
-use weir_types::graph::{JobGraph, JobOptions, Operator, SinkSpec, SortColumn};
+use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, Operator, SinkSpec, SortColumn};
 use weir_types::ids::Parallelism;
 use weir_types::restore::ClaimMode;
 use weir_types::{Error, Result};
@@ -19,7 +20,7 @@ use weir_types::{Error, Result};
 use crate::bind::cast::Assignment;
 use crate::bind::{Context, Scope, Value, malformed_pattern};
 use crate::error::{invalid, nearest, placed, start};
-use crate::lower::{Lowering, changelog};
+use crate::lower::{Lowering, NodeKind, changelog};
 use crate::optimize::{Joins, Optimizer};
 use crate::query::Binder;
 use crate::relations::{Column, Kind, Origin, Rel, Table, column};
@@ -28,6 +29,7 @@ use crate::syntax::table_hints::all_taken;
 use crate::syntax::{
     Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
 };
+use crate::tables::flink_options::common_idle_timeout_ms;
 use crate::tables::{Catalog, Entry};
 use crate::{explain, graph, show};
 use inherited::{Inherited, Known};
@@ -49,6 +51,8 @@ pub struct PlanContext {
     pub client: Option<String>,
     /// How joins are planned.
     pub joins: Joins,
+    /// About how many rows tables have, of those that an earlier plan has [`weighed`](Planned::weighed).
+    pub sizes: Vec<(ConnectorSpec, u64)>,
 }
 
 /// What a script asks for.
@@ -78,6 +82,8 @@ pub struct Planned {
     pub is_query: bool,
     /// How the rows of the query are sorted, as far as they show it: they do not come so.
     pub order: Vec<SortColumn>,
+    /// Tables whose sizes might lead to another order of joins.
+    pub weighed: Vec<ConnectorSpec>,
     /// Of a statement at the prompt: what the session has said by now.
     pub session: Session,
     /// Of a statement at the prompt: what is to be declared for all scripts.
@@ -150,9 +156,10 @@ fn plan_after(script: &str, context: &PlanContext, mut inherited: Inherited<'_>)
     create_function::resolve(&mut statements, database)?;
     let at_first = context.session.as_ref().and_then(|session| session.settings.get(LEGACY_TYPES));
     legacy::mark(&mut statements, [context.overrides.get(LEGACY_TYPES), at_first, context.defaults.get(LEGACY_TYPES)]);
+    let built_upon = table_like::built_upon(&statements);
     table_like::resolve(&mut statements)?;
     let own = statements.split_off(before);
-    let mut planner = Planner::new(context)?;
+    let mut planner = Planner { built_upon, ..Planner::new(context)? };
     planner.inherit(&inherited, statements);
     inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
     for Statement { location, mut kind, hints } in own {
@@ -178,8 +185,12 @@ struct Planner<'a> {
     before: Known,
     /// The tables and views that temporary ones hide.
     hidden: Catalog,
+    /// See [`table_like::built_upon`].
+    built_upon: BTreeSet<String>,
     /// See [`Planned::order`].
     order: Vec<SortColumn>,
+    /// See [`Planned::weighed`].
+    weighed: RefCell<Vec<ConnectorSpec>>,
 }
 
 impl<'a> Planner<'a> {
@@ -196,7 +207,9 @@ impl<'a> Planner<'a> {
             shown: show::Answer::default(),
             before: Known::new(),
             hidden: Catalog::default(),
+            built_upon: BTreeSet::new(),
             order: Vec::new(),
+            weighed: RefCell::default(),
         })
     }
 
@@ -391,7 +404,7 @@ impl<'a> Planner<'a> {
 
     /// A query by itself: as an INSERT INTO a table that shows its rows.
     fn result(&self, query: &Query, at: Location) -> Result<Write> {
-        let rel = Binder::new(&self.catalog, self.time_zone()).query(query, at)?;
+        let rel = self.as_shown(Binder::new(&self.catalog, self.time_zone()).query(query, at)?, at)?;
         let table = Arc::new(explain::result_table(&rel.columns, at));
         Ok(Write { table, rel, at })
     }
@@ -399,6 +412,7 @@ impl<'a> Planner<'a> {
     /// The same for a query whose rows a client waits for: it sorts them itself where no watermark does.
     fn asked(&mut self, query: &Query, at: Location) -> Result<Write> {
         let rel = Binder::new(&self.catalog, self.time_zone()).within().query(query, at)?;
+        let rel = self.as_shown(rel, at)?;
         self.order = sorted::order(query, &rel.columns);
         let mut table = explain::result_table(&rel.columns, at);
         table.connector = weir_connector_kinds::to_client(self.context.client.as_deref().unwrap_or_default());
@@ -429,8 +443,14 @@ impl<'a> Planner<'a> {
 
     fn job(&self, writes: &[Write]) -> Result<Job> {
         let written: Vec<&Arc<Rel>> = writes.iter().map(|write| &write.rel).collect();
-        let mut optimizer = Optimizer::new(&self.catalog, &self.context.joins, !self.settings.keeps_order, &written);
+        let mut optimizer = Optimizer::new(
+            &self.catalog,
+            (&self.context.joins, &self.context.sizes),
+            !self.settings.keeps_order,
+            &written,
+        );
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
+        self.weighed.borrow_mut().extend(optimizer.weighed());
         let mut lowering = Lowering::new(&self.catalog, self.time_zone());
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
@@ -439,14 +459,17 @@ impl<'a> Planner<'a> {
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = self.settings.name.clone().or_else(|| self.context.job_name.clone());
         let name = name.unwrap_or_else(|| format!("insert-into {}", tables.join(", ")));
-        let options = JobOptions { state_ttls: lowering.state_ttls(), ..self.settings.options.clone() };
+        let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..self.settings.options.clone() };
         let (mut nodes, by_order) = lowering.finish(self.settings.as_they_come)?;
+        let read =
+            nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
+        options.source_idle_timeout_ms = common_idle_timeout_ms(read, options.source_idle_timeout_ms)?;
         changelog::infer(&mut nodes)?;
         changelog::settle_lifetimes(&mut nodes, &options);
         let graph = graph::build(nodes, name, options)?;
         // One subtask would combine rows only to combine them again.
         let two_phases = self.settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);
-        let graph = if two_phases { graph::phases::in_two_phases(graph)? } else { graph };
+        let graph = if two_phases { graph::phases::in_two_phases(&graph)? } else { graph };
         let told_apart =
             graph.operators.iter().filter(|operator| operator.uid.as_ref().is_some_and(|uid| by_order.contains(uid)));
         let remark = |operator: &Operator| {
@@ -500,6 +523,7 @@ impl<'a> Planner<'a> {
             keeps_joins,
             is_query,
             order: self.order,
+            weighed: self.weighed.take(),
             session,
             changes,
         })

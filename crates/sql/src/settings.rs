@@ -69,8 +69,9 @@ const TEXTS: &[TextKey] = &[
     }),
     ("execution.checkpointing.incremental", "'true' or 'false'", incremental),
     ("state.backend.incremental", "'true' or 'false'", incremental),
-    ("execution.checkpointing.mode", "'EXACTLY_ONCE'", |_, value| {
-        ["EXACTLY_ONCE", "EXACTLY-ONCE"].contains(&value.to_uppercase().as_str()).then_some(())
+    // Exactly once is at least once.
+    ("execution.checkpointing.mode", "'EXACTLY_ONCE' or 'AT_LEAST_ONCE'", |_, value| {
+        is_one_of(&value.replace('-', "_"), &["EXACTLY_ONCE", "AT_LEAST_ONCE"])
     }),
     ("table.local-time-zone", "an IANA name such as 'Europe/Berlin'", |settings, value| {
         let zone = if value == "default" { "UTC" } else { value };
@@ -143,6 +144,17 @@ const TEXTS: &[TextKey] = &[
     ("table.exec.legacy-cast-behaviour", "'DISABLED'; TRY_CAST gives NULL where CAST fails", |_, value| {
         is_one_of(value, &["DISABLED"])
     }),
+    (
+        "table.exec.source.cdc-events-duplicate",
+        "'false'; a table with 'changelog.mode' = 'upsert' takes each change for the newest version of its row",
+        |_, value| is_one_of(value, &["false"]),
+    ),
+    ("table.exec.emit.early-fire.enabled", "'false'; CUMULATE gives early results", |_, value| {
+        is_one_of(value, &["false"])
+    }),
+    ("table.exec.emit.late-fire.enabled", "'false'; 'late-rows.table' keeps late rows", |_, value| {
+        is_one_of(value, &["false"])
+    }),
     ("table.sql-dialect", "'default'", |_, value| is_one_of(value, &["default"])),
     ("table.optimizer.ignore-query-hints", "'false'; remove the hints", |_, value| is_one_of(value, &["false"])),
 ];
@@ -189,6 +201,9 @@ const IGNORED: &[&str] = &[
     "table.exec.sink.upsert-materialize-strategy.",
     "table.exec.async-",
     "table.exec.sort.",
+    "table.exec.local-hash-agg.",
+    "table.exec.interval-join.min-cleanup-interval",
+    "table.exec.deduplicate.",
     "table.exec.spill-compression.",
     "table.exec.rank.topn-cache-size",
     "table.exec.window-agg.buffer-size-limit",
@@ -206,6 +221,9 @@ const IGNORED: &[&str] = &[
     "pipeline.operator-chaining.",
     "pipeline.auto-watermark-interval",
     "pipeline.max-parallelism",
+    "pipeline.watermark-alignment.",
+    "state.checkpoint-storage",
+    "execution.checkpointing.storage",
     "state.backend",
     "state.backend.",
     "execution.checkpointing.unaligned",

@@ -132,6 +132,8 @@ fn all_pairs_are_remarked_on_where_the_query_asks_for_them() {
         "SELECT a FROM x, (VALUES (1), (2)) AS v (k)",
         "SELECT a FROM x WHERE a NOT IN (SELECT a FROM y) AND b <> ALL (SELECT b FROM z) AND b > ALL (SELECT a FROM z)",
         "SELECT a, a IN (SELECT a FROM y), b > ANY (SELECT b FROM z), EXISTS (SELECT 1 FROM z) FROM x",
+        "SELECT a FROM x WHERE (a, b) NOT IN (SELECT a, b FROM y) AND (a, b, s) NOT IN (SELECT a, b, s FROM z)",
+        "SELECT a, (a, b) IN (SELECT a, b FROM y) FROM x",
         "SELECT (SELECT SUM(y.b) FROM y WHERE y.a = x.a AND y.b <= x.b) FROM x",
     ] {
         assert_eq!(pairs(query), [""; 0], "{query}");
@@ -244,4 +246,46 @@ fn views_that_are_joined_with_themselves_are_planned_once() {
     let script =
         format!("CREATE VIEW v0 AS SELECT a FROM x; {} SELECT a FROM v12", (0..12).map(view).collect::<String>());
     assert_eq!(joins(&script).len(), 12);
+}
+
+#[test]
+fn sizes_that_sources_tell_decide_between_joins_by_keys() {
+    let declared = |name| {
+        format!(
+            "CREATE TABLE {name} (id INT, next INT, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'stream-store', 'stream' = 's/{name}');"
+        )
+    };
+    let tables = ["a", "b", "c"].map(declared).concat();
+    let weighed = |query: &str| plan(&format!("{tables}{query}"), &PlanContext::default()).unwrap().weighed;
+    assert_eq!(weighed("SELECT a.id FROM a, b WHERE a.next = b.id;"), []);
+    let query = "SELECT a.id FROM a, b, c WHERE a.next = b.id AND b.next = c.id;";
+    let first = |rows: [u64; 3]| {
+        let sizes = weighed(query).into_iter().zip(rows).collect();
+        let explain =
+            plan(&format!("{tables}{query}"), &PlanContext { sizes, ..PlanContext::default() }).unwrap().explain;
+        explain.split_once("Join order:\n").unwrap().1.split([']', ':']).nth(1).unwrap().trim().to_owned()
+    };
+    assert_eq!(first([1_000_000, 1_000, 1_000]), "(b) with (c)");
+    assert_eq!(first([10, 1_000_000, 1_000]), "(a) with (b)");
+}
+
+#[test]
+fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
+    let chosen = |rest: &str, option: &str, query: &str| {
+        let table = format!(
+            "CREATE TABLE f (n INT, ts TIMESTAMP(3), d INT{rest}) PARTITIONED BY (d) WITH ('connector' = 'filesystem', 'path' = '/f', 'format' = 'json'{option});"
+        );
+        let explain = planned(&format!("{table}{query}"), Joins::Anew).explain;
+        explain.lines().find_map(|line| line.trim().strip_prefix("only files with: ").map(str::to_owned))
+    };
+    let one = "SELECT n FROM f WHERE d = 1 AND n > 0";
+    assert_eq!(chosen("", "", one).unwrap(), "CAST(d AS INT) = 1");
+    let two = chosen("", "", &format!("{one} UNION ALL SELECT n FROM f WHERE d > 5"));
+    assert_eq!(two.unwrap(), "(CAST(d AS INT) = 1) OR (CAST(d AS INT) > 5)");
+    for other in ["", " WHERE d = 2 OR n = 2", " WHERE d < RAND()"] {
+        assert_eq!(chosen("", "", &format!("{one} UNION ALL SELECT n FROM f{other}")), None, "{other}");
+    }
+    let (timed, endless) = (", WATERMARK FOR ts AS ts", ", 'source.monitor-interval' = '1 s'");
+    assert!(chosen(timed, "", one).is_some() && chosen("", endless, one).is_some());
+    assert_eq!(chosen(timed, endless, one), None);
 }

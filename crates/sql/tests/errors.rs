@@ -58,8 +58,8 @@ SELEC a FROM t;
 (SELECT a FROM t) UNION;
     INVALID_SQL: line 3, column 24: expected: SELECT, VALUES, or a subquery in the query body, found: ;
 USE CATALOG c;
-    UNSUPPORTED: line 3, column 13: another catalog is not supported
-    hint: There is default_catalog alone.
+    INVALID_SQL: line 3, column 13: catalog c does not exist
+    hint: CREATE CATALOG name WITH ('type' = 'generic_in_memory') makes one.
 EXECUTE STATEMENT SET BEGIN
 INSERT INTO out SELECT a, b FROM t;
     INVALID_SQL: line 3, column 1: the statement set has no END
@@ -262,7 +262,7 @@ fn windows() {
         r#"INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(a), INTERVAL '1' SECOND));"#,
         r#"INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts)));"#,
         r#"INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MONTH));"#,
-        r#"INSERT INTO out SELECT a, b FROM TABLE(HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '3' SECOND, INTERVAL '10' SECOND));"#,
+        r#"INSERT INTO out SELECT a, b FROM TABLE(HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '10' SECOND, INTERVAL '3' SECOND));"#,
         r#"INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;"#,
         r#"INSERT INTO out SELECT a, b FROM EXPLODE(a);"#,
         r#"INSERT INTO out SELECT a, MAX(MAX(b)) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;"#,
@@ -279,9 +279,9 @@ INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts)));
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MONTH));
     INVALID_SQL: line 3, column 81: an interval of months or years has no fixed length
     hint: Write it in days.
-INSERT INTO out SELECT a, b FROM TABLE(HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '3' SECOND, INTERVAL '10' SECOND));
-    INVALID_SQL: line 3, column 40: the size of 10000 ms is no multiple of the slide of 3000 ms
-    hint: Flink asks for the same; the order is slide, then size.
+INSERT INTO out SELECT a, b FROM TABLE(HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '10' SECOND, INTERVAL '3' SECOND));
+    INVALID_SQL: line 3, column 40: the slide of 10000 ms is longer than the size of 3000 ms
+    hint: The order is slide, then size.
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;
     INVALID_SQL: line 3, column 27: column b is not grouped by
     hint: Add it to GROUP BY, or aggregate it: MAX(…).

@@ -2,6 +2,7 @@
 #![expect(clippy::expect_used, reason = "helpers under tests/ are tests too, but clippy does not see that")]
 
 use weir_sql::{PlanContext, plan};
+use weir_types::graph::OperatorSpec;
 
 const TABLES: &str = "CREATE TABLE t (k INT, u STRING, v BIGINT, ts TIMESTAMP(3), at AS PROCTIME(), WATERMARK FOR ts AS ts) \
     WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');\n";
@@ -294,7 +295,7 @@ fn refused_windows() {
         "SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
         "SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
         "SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k + 1, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end",
-        "SELECT v FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '1' DAY))",
+        "SELECT v FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '2' DAY))",
         "SELECT COUNT(*) FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '5' HOUR, INTERVAL '1' DAY)) GROUP BY window_start, window_end",
         "SELECT COUNT(*) FROM TABLE(SESSION(TABLE t, DESCRIPTOR(ts), INTERVAL '0' HOUR)) GROUP BY window_start, window_end",
         "SELECT COUNT(*) FROM TABLE(SESSION(TABLE t, DESCRIPTOR(ts))) GROUP BY window_start, window_end",
@@ -311,9 +312,9 @@ SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTER
 SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k + 1, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
     INVALID_SQL: line 3, column 73: PARTITION BY takes columns
     hint: Compute it in a subquery.
-SELECT v FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '1' DAY))
-    UNSUPPORTED: line 3, column 37: CUMULATE with 1440 windows for each row and no aggregate is not supported
-    hint: Aggregate over the windows, or take fewer.
+SELECT v FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '2' DAY))
+    UNSUPPORTED: line 3, column 37: CUMULATE with 2880 windows that each take a copy of a row is not supported
+    hint: Aggregate over the windows alone, or take fewer.
 SELECT COUNT(*) FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '5' HOUR, INTERVAL '1' DAY)) GROUP BY window_start, window_end
     INVALID_SQL: line 3, column 44: the size of 86400000 ms is no multiple of the step of 18000000 ms
     hint: Flink asks for the same; the order is step, then size.
@@ -337,7 +338,7 @@ fn refused_older_windows() {
     insta::assert_snapshot!(refusals(&[
         "SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)",
         "SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)",
-        "SELECT COUNT(*) FROM t GROUP BY HOP(ts, INTERVAL '3' HOUR, INTERVAL '10' HOUR)",
+        "SELECT COUNT(*) FROM t GROUP BY HOP(ts, INTERVAL '10' HOUR, INTERVAL '3' HOUR)",
         "SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR), SESSION(ts, INTERVAL '1' HOUR)",
         "SELECT TUMBLE_START(ts, INTERVAL '1' HOUR) FROM t",
         "SELECT EXTRACT(HOUR FROM TUMBLE_START(ts, INTERVAL '2' HOUR)) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR)",
@@ -351,9 +352,9 @@ SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)
     INVALID_SQL: line 3, column 49: TUMBLE takes a time attribute and intervals, not 1 arguments
     hint: Write TUMBLE(ts, INTERVAL '10' SECOND).
-SELECT COUNT(*) FROM t GROUP BY HOP(ts, INTERVAL '3' HOUR, INTERVAL '10' HOUR)
-    INVALID_SQL: line 3, column 49: the size of 36000000 ms is no multiple of the slide of 10800000 ms
-    hint: Flink asks for the same; the order is slide, then size.
+SELECT COUNT(*) FROM t GROUP BY HOP(ts, INTERVAL '10' HOUR, INTERVAL '3' HOUR)
+    INVALID_SQL: line 3, column 49: the slide of 36000000 ms is longer than the size of 10800000 ms
+    hint: The order is slide, then size.
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR), SESSION(ts, INTERVAL '1' HOUR)
     UNSUPPORTED: line 3, column 80: a second window in GROUP BY is not supported
     hint: Group by one window.
@@ -439,4 +440,46 @@ fn a_window_function_may_stand_in_from_by_itself() {
     };
     let tumble = "TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)";
     assert_eq!(count(tumble), count(&format!("TABLE({tumble})")));
+}
+
+#[test]
+fn windows_of_processing_time_begin_by_the_clocks_of_the_zone() {
+    let planned = |zone: &str, size: &str| {
+        let script = format!(
+            "SET 'table.local-time-zone' = '{zone}'; {TABLES}
+            SELECT window_start, COUNT(*) FROM TUMBLE(TABLE t, DESCRIPTOR(at), INTERVAL '1' {size}) GROUP BY window_start, window_end;"
+        );
+        let operators = plan(&script, &PlanContext::default())?.graph.expect("a job").operators;
+        let shown = operators.last().expect("a sink").schema.field(0).data_type().clone();
+        assert_eq!(weir_functions::types::name(&shown), "TIMESTAMP(3)");
+        Ok::<_, weir_types::Error>(operators.iter().find_map(|operator| match &operator.spec {
+            OperatorSpec::WindowAggregate(spec) => spec.window.slices_ms().map(|(_, offset_ms)| offset_ms / 60_000),
+            _ => None,
+        }))
+    };
+    assert_eq!(planned("Asia/Shanghai", "DAY"), Ok(Some(16 * 60)));
+    assert_eq!(planned("Asia/Kolkata", "HOUR"), Ok(Some(30)));
+    assert_eq!(planned("Europe/Berlin", "HOUR"), Ok(Some(0)));
+    let refused = planned("Europe/Berlin", "DAY").expect_err("days of unequal lengths").message;
+    assert!(
+        refused.ends_with("of processing time in Europe/Berlin, where clocks are set, is not supported"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn tables_say_alike_after_how_long_they_are_idle() {
+    let timeout_ms = |query: &str| {
+        let script = format!("{TABLES}CREATE TABLE u WITH ('scan.watermark.idle-timeout' = '5 s') LIKE t; {query};");
+        plan(&script, &PlanContext::default())
+            .map(|planned| planned.graph.expect("a job").options.source_idle_timeout_ms)
+    };
+    assert_eq!([timeout_ms("SELECT k FROM t"), timeout_ms("SELECT k FROM u")], [Ok(0), Ok(5000)]);
+    let both = "SELECT k FROM t UNION ALL SELECT k FROM u";
+    assert_eq!(timeout_ms(&format!("SET 'table.exec.source.idle-timeout' = '5 s'; {both}")), Ok(5000));
+    let refused = timeout_ms(both).expect_err("two timeouts").message;
+    assert!(
+        refused.ends_with("another 'scan.watermark.idle-timeout' for table u than for t is not supported"),
+        "{refused}"
+    );
 }

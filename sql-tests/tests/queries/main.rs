@@ -14,3 +14,4 @@ mod tables;
 mod tpc;
 mod versions;
 mod watermarks;
+mod zones;

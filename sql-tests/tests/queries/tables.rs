@@ -295,3 +295,26 @@ fn rows_are_the_same_in_every_format() {
         assert_eq!(shown(files("t", &copy, format)), expected, "{format}");
     }
 }
+
+#[test]
+fn files_of_partitions_that_nobody_wants_are_not_read() {
+    let directory = tempfile::tempdir().expect("a directory");
+    for (folder, line) in
+        [("d=1", r#"{"n":1}"#), ("d=2", "no JSON"), ("d=__DEFAULT_PARTITION__", "no JSON"), ("d=3", r#"{"n":3}"#)]
+    {
+        std::fs::create_dir(directory.path().join(folder)).expect("a folder");
+        write(&directory.path().join(folder), "part.json", &[line]);
+    }
+    let script = |condition: &str| {
+        format!(
+            "CREATE TABLE t (n INT, d INT, bytes BIGINT METADATA FROM 'file.size', changed TIMESTAMP_LTZ(3) METADATA FROM 'file.modification-time')
+             PARTITIONED BY (d) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'json');
+             CREATE TABLE out WITH ('connector' = 'print') AS SELECT n, d, bytes, YEAR(changed) > 2000 AS recent FROM t WHERE {condition};",
+            directory.path().display()
+        )
+    };
+    let output = run(&script("MOD(d, 2) = 1 AND n > 0"), &[Leg::to_the_end(2)]).expect("a job");
+    assert_eq!(left(&output, "out"), ["1|1|7|true|", "3|3|7|true|"]);
+    let error = run(&script("d IS NULL"), &[Leg::to_the_end(1)]).expect_err("a file that is wanted");
+    assert_eq!(error.code, weir_types::Code::MalformedRecord);
+}

@@ -29,7 +29,12 @@ static FILES: Descriptor = Descriptor {
     sink: true,
     lookup: true,
     projection_push_down: true,
-    metadata: &[("file.path", "STRING NOT NULL"), ("file.name", "STRING NOT NULL")],
+    metadata: &[
+        ("file.path", "STRING NOT NULL"),
+        ("file.name", "STRING NOT NULL"),
+        ("file.size", "BIGINT NOT NULL"),
+        ("file.modification-time", "TIMESTAMP_LTZ(3) NOT NULL"),
+    ],
     formats: &[
         &JSON,
         &CSV,

@@ -8,6 +8,7 @@ mod forms;
 mod input;
 mod lines;
 mod lookup;
+mod metadata;
 mod part_files;
 #[cfg(test)]
 mod partition_tests;

@@ -8,7 +8,6 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, StringArray};
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -16,10 +15,10 @@ use weir_connector_control::bounds::Bounds;
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::snapshot::SplitPosition;
-use weir_types::{Code, Error, Result, partition};
+use weir_types::{Code, Error, Result};
 
-use super::folders::{DEFAULT_NAME, value_in};
 use super::lines::{Chunk, Framing, RecordReader};
+use super::metadata::Metadata;
 use super::{Reading, binary, input};
 use crate::format::csv_fields::Marks;
 use crate::format::layout::Layout;
@@ -36,8 +35,7 @@ pub(super) struct FilesystemSource {
     root: PathBuf,
     bounds: Bounds,
     reading: Reading,
-    /// The partition of rows without a value.
-    default_partition: String,
+    metadata: Metadata,
     decoder: Decoder,
     layout: Layout,
     batch_rows: usize,
@@ -86,11 +84,10 @@ impl FilesystemSource {
         let SourceContext { spec, splits, batch_rows, io, .. } = context;
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
         let files = splits.iter().map(SplitFile::new).collect::<Result<Vec<_>>>()?;
-        let default_partition = spec.connector.text("partition.default-name").unwrap_or(DEFAULT_NAME);
         Ok(Self {
             root: PathBuf::from(kind::path(&spec.connector)?),
             bounds: Bounds::of(&spec.connector),
-            default_partition: default_partition.to_owned(),
+            metadata: Metadata::new(&spec)?,
             decoder: format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?,
             news: files.iter().enumerate().map(|(split, file)| file.news(split)).collect(),
             files,
@@ -111,6 +108,10 @@ impl FilesystemSource {
         self.bounds.check(&path)?;
         let names: Vec<String> = self.layout.physical.fields().iter().map(|field| field.name().clone()).collect();
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        if !self.metadata.is_wanted(&path, &file.relative) {
+            // Without a sender, it is at its end.
+            return Ok(Open { split, path, chunks, chunk: None });
+        }
         let (theirs, position, end, records_max) = (path.clone(), file.position, file.end, self.batch_rows);
         let reading = self.reading;
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
@@ -157,17 +158,7 @@ impl FilesystemSource {
         }
         let count = decoded.rows.num_rows();
         let relative = &self.files[split].relative;
-        let rows = self.layout.assemble(&decoded.rows, |key, _| {
-            let text = match (key, partition::parse_key(key)) {
-                ("file.path", _) => Some(path.display().to_string()),
-                ("file.name", _) => Some(path.file_name().unwrap_or_default().to_string_lossy().into_owned()),
-                (_, Some((_, column))) => {
-                    Some(value_in(relative, column)?).filter(|value| *value != self.default_partition)
-                }
-                _ => return Err(Error::invalid(format!("connector 'filesystem' has no metadata column '{key}'"))),
-            };
-            Ok(Arc::new(StringArray::from_iter(std::iter::repeat_n(text, count))) as ArrayRef)
-        })?;
+        let rows = self.layout.assemble(&decoded.rows, |key, _| self.metadata.column(key, (path, relative), count))?;
         let file = &mut self.files[split];
         file.position = chunk.next.unwrap_or(file.position + records.len() as u64);
         Ok(SourceEvent::Rows { split, rows, ops: decoded.ops, next_offset: file.position, event_time_max_ms: None })

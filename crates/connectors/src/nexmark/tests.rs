@@ -28,6 +28,7 @@ fn spec(options: &[(&str, &str)]) -> SourceSpec {
         connector: connector(options),
         scan_schema: schema(),
         metadata: BTreeMap::new(),
+        split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

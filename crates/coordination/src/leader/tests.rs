@@ -249,6 +249,7 @@ fn reading(state: &mut State) -> JobId {
         connector: ConnectorSpec { kind: weir_connector_kinds::filesystem::KIND, options: BTreeMap::new() },
         scan_schema: schema.clone(),
         metadata: BTreeMap::new(),
+        split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
         watermark: Some(WatermarkSpec { column: 0, expr, constant_delay_ms: None }),

@@ -87,6 +87,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
         connector: connector.clone(),
         scan_schema: schema.clone(),
         metadata: BTreeMap::new(),
+        split_filter: None,
         pushed_filters: Vec::new(),
         calc: None,
         watermark: None,

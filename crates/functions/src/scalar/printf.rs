@@ -267,10 +267,12 @@ fn rounded(number: f64, precision: usize) -> String {
 }
 
 fn scientific(number: f64, precision: usize) -> String {
-    let text = format!("{number:.precision$e}");
+    let text = format!("{number:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
-    format!("{mantissa}e{sign}{exponent:0>2}")
+    let (mantissa, exponent) = (rounded(mantissa.parse().unwrap_or(0.0), precision), exponent.parse().unwrap_or(0_i32));
+    let (mantissa, exponent) =
+        if mantissa.starts_with("10") { (rounded(1.0, precision), exponent + 1) } else { (mantissa, exponent) };
+    format!("{mantissa}e{exponent:+03}")
 }
 
 #[cfg(test)]
@@ -284,6 +286,7 @@ mod tests {
         assert_eq!(rounded(9.995, 2), "10.00");
         assert_eq!(rounded(1.0, 3), "1.000");
         assert_eq!(scientific(250.0, 6), "2.500000e+02");
+        assert_eq!([scientific(1_000_000.5, 6), scientific(0.0999, 1)], ["1.000001e+06", "1.0e-01"]);
         assert_eq!(grouped("1234567"), "1,234,567");
         assert_eq!(of_java("2024-12-31 00:00:00.000"), "2024-12-31T00:00");
         assert_eq!(of_java("2023-02-28 12:30:45.500"), "2023-02-28T12:30:45.500");

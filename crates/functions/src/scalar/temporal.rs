@@ -103,6 +103,14 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         Nulls::Propagate,
         |arguments| rezone(arguments, time::from_local),
     ),
+    function(
+        "$last_from_local",
+        &[Param::Timestamp, Param::Text],
+        2,
+        Returns::Computed(|types| Some(types::ltz(unit_of(types.first()?)?))),
+        Nulls::Propagate,
+        |arguments| rezone(arguments, time::last_from_local),
+    ),
     function("$epoch_seconds", &[Param::Timestamp], 1, BIGINT, Nulls::Propagate, epoch_seconds).never_fails(),
     function("$window_start", WINDOW, 3, TIMESTAMP_3, Nulls::Propagate, |arguments| {
         window(arguments, |start, _| start)
@@ -320,7 +328,11 @@ fn round_time(arguments: &Arguments<'_>, up: bool) -> Result<ColumnarValue> {
     let Some(step) = Step::of(unit) else { return exec_err!("a time cannot be rounded to {unit}") };
     let moments = Moments::new(&column(arguments, 1)?)?;
     let round = |local| if up { step.ceil(local) } else { Some(step.floor(local)) };
-    let values = (0..arguments.rows_to_compute()).map(|row| round(moments.get(row)?)).collect();
+    let is_time = matches!(arguments.result, DataType::Time32(_) | DataType::Time64(_));
+    // Behind midnight, a time of day begins anew.
+    let wrapped =
+        |local: Local| if is_time { Local { seconds: local.seconds.rem_euclid(DAY), ..local } } else { local };
+    let values = (0..arguments.rows_to_compute()).map(|row| round(moments.get(row)?).map(wrapped)).collect();
     arguments.finish(moments_as(values, arguments.result)?)
 }
 

@@ -49,6 +49,18 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .fails_unless(has_pattern),
     function("to_date", &[Param::Text, Param::Text], 1, Returns::Always(DataType::Date32), Nulls::Maybe, to_date)
         .fails_unless(has_pattern),
+    // As `to_date` without a pattern, but a month or a year alone is its first day.
+    function("$to_date", &[Param::Text], 1, Returns::Always(DataType::Date32), Nulls::Maybe, |arguments| {
+        let texts = arguments.text(0)?;
+        let day = |text| {
+            time::parse_local(text)
+                .and_then(|local| i32::try_from(local.days()).ok())
+                .or_else(|| time::parse_date(text))
+        };
+        let days = (0..arguments.rows_to_compute()).map(|row| day(texts.get(row)?));
+        arguments.finish(Arc::new(PrimitiveArray::<Date32Type>::from_iter(days)))
+    })
+    .never_fails(),
     function("convert_tz", &[Param::Text, Param::Text, Param::Text], 3, STRING, Nulls::Maybe, convert_tz).never_fails(),
 ];
 

@@ -106,6 +106,7 @@ impl JobSpec {
             connector: connector(),
             scan_schema: schema.clone(),
             metadata: BTreeMap::new(),
+            split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
             // Splits that come together wait for each other.

@@ -165,6 +165,7 @@ impl Context<'_> {
             ("NVL", [_, _]) => self.coalesce(values),
             ("SPLIT_INDEX", [_, code, _]) if code.data_type.is_signed_integer() => self.call("$split_index", values),
             ("ARRAY_SLICE", [_, _, _]) => self.call("$array_slice", values),
+            ("TO_DATE", [_]) => self.call("$to_date", values),
             ("ENCODE", [_, _]) => self.call("$encode", values),
             ("MAP_UNION", [_, ..]) => self.call("$map_union", values),
             ("PRINTF", _) => {

@@ -5,6 +5,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Cast, lit};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, CastKind};
+use weir_functions::time::{parse_temporal, show_temporal};
 use weir_functions::types::{self, Arithmetic};
 use weir_types::Result;
 
@@ -35,8 +36,11 @@ impl Context<'_> {
         if matches!(expr, ast::Expr::Value(_)) && data_type.to_string().eq_ignore_ascii_case("INTERVAL") {
             return self.interval_with_units(expr);
         }
-        let target = data_type::cast_type(data_type, self.at)?;
+        let mut target = data_type::cast_type(data_type, self.at)?;
         let value = self.bind(expr)?;
+        if let Some(coarser) = self.beyond_nanoseconds(&value, &target.data_type) {
+            target.data_type = coarser;
+        }
         let (from, own_digits) = (value.data_type.clone(), self.fewer_digits(Some(expr), &value));
         if from.is_signed_integer() && matches!(target.data_type, DataType::Duration(_) | DataType::Interval(_)) {
             return self.as_interval(value, data_type, &target.data_type);
@@ -68,6 +72,18 @@ impl Context<'_> {
         let nullable = cast.nullable;
         let fitted = self.udf("$fit", vec![cast.expr, lit(length as i32), lit(padded)])?;
         Ok(Value::new(fitted, target.data_type, nullable))
+    }
+
+    /// For a constant time outside of the years that a type of nanoseconds has, as 9999-12-31 is: the type of microseconds, which has it.
+    pub(super) fn beyond_nanoseconds(self, value: &Value, target: &DataType) -> Option<DataType> {
+        let DataType::Timestamp(TimeUnit::Nanosecond, zone) = target else { return None };
+        let text = match value.as_literal()? {
+            ScalarValue::Utf8(text) => text.clone()?,
+            other => show_temporal(other)?,
+        };
+        let coarser = DataType::Timestamp(TimeUnit::Microsecond, zone.clone());
+        let fits = |data_type| parse_temporal(&text, data_type, self.time_zone).is_some();
+        (!fits(target) && fits(&coarser)).then(|| coarser.clone())
     }
 
     /// An integer as an interval. As in Flink, only a literal counts the unit that is named: all else counts milliseconds or months.
@@ -128,7 +144,7 @@ impl Context<'_> {
         }
         if value.data_type == DataType::Utf8 && types::is_temporal(target) {
             let ScalarValue::Utf8(Some(text)) = literal else { return None };
-            return weir_functions::time::parse_temporal(text, target, self.time_zone).map(Value::literal);
+            return parse_temporal(text, target, self.time_zone).map(Value::literal);
         }
         None
     }

@@ -1,7 +1,6 @@
 //! The older group windows: `GROUP BY TUMBLE(ts, size)`, `HOP(ts, slide, size)` and `SESSION(ts, gap)`, whose borders
 //! `TUMBLE_START(ts, size)` and its like select. They become the window table functions' windows.
 
-use arrow::datatypes::DataType;
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
@@ -10,7 +9,7 @@ use weir_types::graph::WindowSpec;
 
 use super::context::{Context, Value};
 use super::literal::interval_ms;
-use crate::error::{invalid, start, unsupported};
+use crate::error::{invalid, start};
 use crate::relations::{Column, Role, column_index};
 
 /// `TUMBLE`, `HOP` or `SESSION`, if an expression of GROUP BY calls one.
@@ -52,7 +51,7 @@ impl Context<'_> {
         let bound = self.bind(time)?;
         let no_column = || invalid(place, format!("{time} is no time attribute")).with_hint(example(name));
         let index = column_index(&bound.expr).ok_or_else(no_column)?;
-        check_time(&self.scope.columns[index], self.time_zone, place)?;
+        check_time(&self.scope.columns[index], place)?;
         let offset = |expr: Option<&&ast::Expr>| match expr {
             Some(expr) => interval_ms(expr, start(expr.span(), self.at)),
             None => Ok(0),
@@ -63,7 +62,7 @@ impl Context<'_> {
             }
             ("HOP", [slide, size, rest @ ..]) if rest.len() <= 1 => {
                 let (slide_ms, size_ms) = (positive(slide, "slide", self.at)?, positive(size, "size", self.at)?);
-                multiple(size_ms, (slide_ms, "slide"), self.at)?;
+                without_gaps(size_ms, slide_ms, self.at)?;
                 WindowSpec::Hop { size_ms, slide_ms, offset_ms: offset(rest.first())? }
             }
             ("SESSION", [gap]) => WindowSpec::Session { gap_ms: positive(gap, "gap", self.at)? },
@@ -98,20 +97,13 @@ impl Context<'_> {
 }
 
 /// Refuses a column that windows cannot be over.
-pub(crate) fn check_time(time: &Column, time_zone: &str, place: Location) -> Result<()> {
+pub(crate) fn check_time(time: &Column, place: Location) -> Result<()> {
     if !time.role.is_event_time() && !time.role.is_processing_time() {
         return Err(invalid(place, format!("column {} is no time attribute", time.name))
             .with_detail(format!("It is {}, but no watermark follows it.", types::name(&time.data_type)))
             .with_hint(
                 "Declare WATERMARK FOR it on the table, and pass it on as it is; or use a column AS PROCTIME().",
             ));
-    }
-    if matches!(time.data_type, DataType::Timestamp(_, Some(_))) && time_zone != "UTC" {
-        return Err(unsupported(
-            place,
-            format!("a window over TIMESTAMP_LTZ in the time zone {time_zone}"),
-            "SET 'table.local-time-zone' = 'UTC', or window over a TIMESTAMP.",
-        ));
     }
     Ok(())
 }
@@ -126,11 +118,20 @@ pub(crate) fn positive(expr: &ast::Expr, what: &str, at: Location) -> Result<i64
     Ok(ms)
 }
 
-/// Refuses a size that is no multiple of the slide or step.
-pub(crate) fn multiple(size_ms: i64, (part_ms, what): (i64, &str), at: Location) -> Result<()> {
-    if size_ms % part_ms == 0 {
+/// Refuses sliding windows that leave time between them.
+pub(crate) fn without_gaps(size_ms: i64, slide_ms: i64, at: Location) -> Result<()> {
+    if slide_ms <= size_ms {
         return Ok(());
     }
-    Err(invalid(at, format!("the size of {size_ms} ms is no multiple of the {what} of {part_ms} ms"))
-        .with_hint(format!("Flink asks for the same; the order is {what}, then size.")))
+    Err(invalid(at, format!("the slide of {slide_ms} ms is longer than the size of {size_ms} ms"))
+        .with_hint("The order is slide, then size."))
+}
+
+/// Refuses a size that is no multiple of the step.
+pub(crate) fn multiple(size_ms: i64, step_ms: i64, at: Location) -> Result<()> {
+    if size_ms % step_ms == 0 {
+        return Ok(());
+    }
+    Err(invalid(at, format!("the size of {size_ms} ms is no multiple of the step of {step_ms} ms"))
+        .with_hint("Flink asks for the same; the order is step, then size."))
 }

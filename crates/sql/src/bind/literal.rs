@@ -57,6 +57,7 @@ impl Context<'_> {
             }
         };
         let value = Value::literal(ScalarValue::Utf8(Some(text.clone())));
+        let target = self.beyond_nanoseconds(&value, &target).unwrap_or(target);
         self.constant_cast(value, &target)
             .ok_or_else(|| invalid(self.at, format!("'{text}' is not a {}", types::name(&target))))
     }

@@ -138,7 +138,7 @@ impl<'a> Context<'a> {
                 cx.similar(expr, pattern, escape_char.as_ref(), *negated)
             }
             // `_UTF8'…'`: texts have no other character set here.
-            ast::Expr::Prefixed { prefix, value } if prefix.value.eq_ignore_ascii_case("_UTF8") => cx.bind(value),
+            ast::Expr::Prefixed { prefix, value } if is_character_set(&prefix.value) => cx.bind(value),
             ast::Expr::Tuple(parts) => cx.row(parts),
             ast::Expr::Array(array) => cx.array(&array.elem),
             _ if is_subquery(expr) => match cx.scalars {
@@ -279,6 +279,14 @@ impl<'a> Context<'a> {
             _ => {}
         }
         let relation = self.relation(&first.value)?;
+        if relation.is_none() && self.find(&first.value)?.is_none() {
+            let is_table =
+                |part: &Ident| self.scope.relations.iter().any(|known| known.name.as_ref() == Some(&part.value));
+            let table = rest[..rest.len() - 1].iter().take(2).position(is_table);
+            if let Some(table) = table.filter(|_| self.around(|cx| cx.compound(parts)).is_none()) {
+                return self.compound(&rest[table..]);
+            }
+        }
         if let Some(relation) = relation
             && let Some(index) = self.found(&rest[0].value, relation.find(self.scope.columns, &rest[0].value))?
         {
@@ -512,6 +520,10 @@ impl<'a> Context<'a> {
         let between = Between::new(Box::new(subject.expr), negated, Box::new(low.expr), Box::new(high.expr));
         Ok(Value::bool(Expr::Between(between), nullable))
     }
+}
+
+fn is_character_set(prefix: &str) -> bool {
+    ["_UTF8", "_UTF16", "_LATIN1"].iter().any(|known| prefix.eq_ignore_ascii_case(known))
 }
 
 /// Whether an expression is another one each time it is computed.

@@ -312,6 +312,13 @@ impl Context<'_> {
 
     /// Values that are compared, brought to types that can be: a text literal beside a date or time becomes one.
     pub(super) fn comparable(self, left: Value, right: Value) -> Result<(Value, Value)> {
+        // So far away, nanoseconds make no difference.
+        let beside = |value: Value, other: &Value| match self.beyond_nanoseconds(other, &value.data_type) {
+            Some(coarser) => self.cast(value, &coarser),
+            None => Ok(value),
+        };
+        let left = beside(left, &right)?;
+        let right = beside(right, &left)?;
         let parse = |text: Value, target: &DataType| {
             let shown = text.as_literal().map(ToString::to_string).unwrap_or_default();
             self.constant_cast(text, target)

@@ -51,7 +51,7 @@ impl Context<'_> {
     }
 
     /// TIMESTAMP_LTZ as the local TIMESTAMP that people see; anything else as it is.
-    pub(super) fn local(self, value: Value) -> Result<Value> {
+    pub(crate) fn local(self, value: Value) -> Result<Value> {
         match value.data_type {
             DataType::Timestamp(unit, Some(_)) => self.cast(value, &DataType::Timestamp(unit, None)),
             _ => Ok(value),

@@ -7,6 +7,7 @@ mod placed;
 mod scan;
 mod schema;
 mod spec;
+mod splits;
 mod watermarks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,15 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
     let mut scans = BTreeMap::new();
     for index in 0..nodes.len() {
         if matches!(nodes[index].kind, NodeKind::Source(_)) {
-            scans.insert(index, scan::finish(&mut nodes, index)?);
+            let mut scan = scan::finish(&mut nodes, index)?;
+            if let NodeKind::Source(table) = &nodes[index].kind {
+                scan.split_filter = splits::filter(
+                    table,
+                    &scan,
+                    nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index)),
+                );
+            }
+            scans.insert(index, scan);
         }
     }
     let kept = elide(&mut nodes);
@@ -127,11 +136,10 @@ fn late_input(nodes: &[Node], window: usize) -> Option<Vec<Column>> {
 
 /// Drops the columns of windows that nobody reads.
 fn prune_windows(nodes: &mut [Node]) {
-    for index in 0..nodes.len() {
+    for (index, mut consumers) in readers(nodes).into_iter().enumerate() {
         let NodeKind::Window(window) = &nodes[index].kind else { continue };
         let first = window.keys.len() + window.calls.len();
-        let consumers: Vec<usize> =
-            (0..nodes.len()).filter(|node| nodes[*node].inputs.contains(&Input::only(index))).collect();
+        consumers.retain(|node| nodes[*node].inputs.contains(&Input::only(index)));
         if consumers.iter().any(|consumer| !matches!(nodes[*consumer].kind, NodeKind::Calc { .. })) {
             continue;
         }
@@ -164,10 +172,20 @@ fn prune_windows(nodes: &mut [Node]) {
     }
 }
 
+/// By node: the nodes that read it, each once.
+fn readers(nodes: &[Node]) -> Vec<Vec<usize>> {
+    let mut readers = vec![Vec::new(); nodes.len()];
+    for (index, node) in nodes.iter().enumerate() {
+        node.inputs.iter().for_each(|input| readers[input.from].push(index));
+    }
+    readers.iter_mut().for_each(Vec::dedup);
+    readers
+}
+
 /// Takes out calcs that change nothing; what is left, in order.
 fn elide(nodes: &mut [Node]) -> Vec<usize> {
     let mut kept = Vec::new();
-    for index in 0..nodes.len() {
+    for (index, readers) in readers(nodes).into_iter().enumerate() {
         if let (NodeKind::Calc { predicate: None, exprs }, [Input { from, output: Output::Main, .. }]) =
             (&nodes[index].kind, nodes[index].inputs.as_slice())
         {
@@ -179,8 +197,8 @@ fn elide(nodes: &mut [Node]) -> Vec<usize> {
                 && nodes[index].columns.iter().zip(&nodes[input].columns).all(same)
                 && unique_names(&nodes[index].columns) == below;
             if is_identity {
-                for node in nodes.iter_mut() {
-                    for given in node.inputs.iter_mut().filter(|given| given.from == index) {
+                for reader in readers {
+                    for given in nodes[reader].inputs.iter_mut().filter(|given| given.from == index) {
                         given.from = input;
                     }
                 }

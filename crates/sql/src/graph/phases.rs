@@ -11,15 +11,19 @@ use weir_types::ids::OperatorId;
 use super::spec::keyed_name;
 
 /// Puts a local aggregate before every aggregate that can be split and whose rows travel.
-pub(crate) fn in_two_phases(graph: JobGraph) -> Result<JobGraph> {
-    let split = graph.operators.iter().filter_map(|operator| Some((operator.id, split(&graph, operator)?)));
+pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
+    let all = graph.inputs_of_each();
+    let split = graph
+        .operators
+        .iter()
+        .filter_map(|operator| Some((operator.id, split(graph, operator, all.get(&operator.id)?)?)));
     let mut split: BTreeMap<OperatorId, Local> = split.collect();
-    let JobGraph { name, options, operators, edges, expression_version } = graph;
+    let JobGraph { name, options, operators, edges: _, expression_version } = graph.clone();
     let mut whole = JobGraph { name, options, operators: Vec::new(), edges: Vec::new(), expression_version };
     // Ids are in topological order: operators behind a new one move on.
     let mut ids: BTreeMap<OperatorId, OperatorId> = BTreeMap::new();
     for mut operator in operators {
-        let inputs = edges.iter().filter(|edge| edge.to == operator.id);
+        let inputs = all.get(&operator.id).into_iter().flatten().copied();
         let mut inputs: Vec<Edge> = inputs.map(|edge| Edge { from: ids[&edge.from], ..edge.clone() }).collect();
         if let Some(Local { name, phases: Phases { local, schema, global } }) = split.remove(&operator.id) {
             let (schema, keys) = (Arc::new(schema), (0..local.keys.len()).collect::<Vec<_>>());
@@ -55,9 +59,9 @@ struct Local {
     phases: Phases,
 }
 
-fn split(graph: &JobGraph, operator: &Operator) -> Option<Local> {
-    let travels = graph.inputs(operator.id).all(|edge| matches!(edge.exchange, Exchange::Hash { .. }));
-    let input = graph.input_schema(operator.id, 0).filter(|_| travels)?;
+fn split(graph: &JobGraph, operator: &Operator, inputs: &[&Edge]) -> Option<Local> {
+    let travels = inputs.iter().all(|edge| matches!(edge.exchange, Exchange::Hash { .. }));
+    let input = graph.edge_schema(inputs.first()?).filter(|_| travels)?;
     let phases = operator.spec.in_phases(input)?;
     Some(Local { name: keyed_name("LocalAggregate", &phases.local.keys, input), phases })
 }

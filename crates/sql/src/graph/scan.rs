@@ -27,6 +27,8 @@ pub(crate) struct Scan {
     /// Metadata keys by index into `columns`.
     pub(crate) metadata: BTreeMap<usize, String>,
     pub(crate) filters: Vec<PushedFilter>,
+    /// See [`super::splits`].
+    pub(crate) split_filter: Option<Expr>,
     /// The source's output over `columns`; none: the columns as they are.
     pub(crate) exprs: Option<Vec<Expr>>,
     /// The rowtime column's index in the output, and the watermark over the output.
@@ -108,6 +110,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
         columns: columns.into_iter().map(|(_, column)| column).collect(),
         metadata,
         filters: filter.into_iter().map(|filter| filter.pushed).collect(),
+        split_filter: None,
         exprs,
         watermark,
     })

@@ -52,6 +52,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
         let names: Vec<&str> = table.primary_key.iter().map(|key| table.columns[*key].name.as_str()).collect();
         connector.options.insert(KEY_FIELDS.to_owned(), names.join(";"));
     }
+    let split_filter = scan.split_filter.map(|filter| encode(&filter, &scan_schema)).transpose()?;
     let calc = scan.exprs.map(|exprs| calc_spec(None, &exprs, &scan_schema)).transpose()?;
     let watermark = match scan.watermark {
         Some((column, expr, constant_delay_ms)) => {
@@ -65,6 +66,7 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
         scan_schema,
         metadata: scan.metadata,
         pushed_filters: scan.filters,
+        split_filter,
         calc,
         watermark,
     }))

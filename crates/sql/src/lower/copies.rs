@@ -2,21 +2,25 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
 use datafusion::prelude::Expr;
-use sqlparser::tokenizer::Location;
 use weir_types::graph::WindowSpec;
 use weir_types::{Error, Result};
 
 use super::lowering::{Lowering, Piece};
-use super::window::{name, window_call};
+use super::window::{as_border, call, name, window_call};
 use crate::error::unsupported;
 use crate::query::sets::BRANCHES_MAX;
-use crate::relations::{Rel, column};
+use crate::relations::each::passed_on;
+use crate::relations::{Column, Each, Kind, Rel, column};
 
-/// Most windows that a row may lie in: each is a branch of the dataflow.
-const COPIES_MAX: i64 = 64;
+/// Most windows of a row that are each a branch of the dataflow. More are the elements of an array.
+const BRANCHED_MAX: i64 = 64;
+
+/// Most windows that a row may lie in: the minutes of a day.
+const COPIES_MAX: i64 = 1440;
 
 /// One of the windows that rows lie in.
 struct Placement {
@@ -26,23 +30,58 @@ struct Placement {
     borders: [Expr; 3],
 }
 
+/// How far a window lies from the first one of its row.
+#[derive(Clone, Copy)]
+enum Shift {
+    By(i64),
+    /// As this column says.
+    Column(usize),
+}
+
+/// How the time of rows is cut.
+struct Cut<'r> {
+    window: WindowSpec,
+    /// What clocks show where there is a zone.
+    time: Expr,
+    zone: Option<&'r str>,
+    border: &'r Column,
+}
+
 impl Lowering<'_> {
-    /// The rows of `input` in their windows, whose borders are the last columns.
-    pub(super) fn in_windows(
-        &mut self,
-        input: &Arc<Rel>,
-        (window, time): (&WindowSpec, usize),
-        at: Location,
-    ) -> Result<Vec<Piece>> {
-        let copies = copies(window, time, at)?;
-        let pieces = self.pieces(input)?;
-        if copies.len() * pieces.len() > BRANCHES_MAX {
-            let what = format!("{} without an aggregate that makes more than {BRANCHES_MAX} relations", name(window));
-            return Err(unsupported(at, what, "Aggregate over the windows, or take fewer."));
+    /// The rows of a relation in their windows, whose borders are the last columns.
+    pub(super) fn in_windows(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
+        let Kind::Window { input, window, time, zone, at, .. } = &rel.kind else {
+            return Err(Error::internal("no windows"));
+        };
+        let (width, zone) = (input.columns.len(), zone.as_deref());
+        let time = zone.map_or(Ok(column(*time)), |zone| call("$to_local", vec![column(*time), lit(zone)]))?;
+        let cut = Cut { window: *window, time, zone, border: &rel.columns[width] };
+        let (count, step_ms) = cut.copies();
+        let refused = |what: String| {
+            unsupported(*at, format!("{} {what}", name(window)), "Aggregate over the windows alone, or take fewer.")
+        };
+        if count > COPIES_MAX {
+            return Err(refused(format!("with {count} windows that each take a copy of a row")));
         }
-        let mut all = Vec::with_capacity(copies.len() * pieces.len());
-        for Placement { predicate, borders } in copies {
-            let exprs: Vec<Expr> = (0..input.columns.len()).map(column).chain(borders).collect();
+        let shifts = (0..count).map(|copy| copy * step_ms);
+        if count > BRANCHED_MAX {
+            let rows = with_each(input, shifts)?;
+            let Placement { predicate, borders } = cut.placement(Shift::Column(width))?;
+            let exprs = (0..width).map(column).chain(borders).collect();
+            let rows =
+                Arc::new(Rel { kind: Kind::Calc { input: rows, predicate, exprs }, columns: rel.columns.clone() });
+            // Relations are told apart by where they are.
+            self.settled.push(Arc::clone(&rows));
+            return self.pieces(&rows);
+        }
+        let pieces = self.pieces(input)?;
+        if count as usize * pieces.len() > BRANCHES_MAX {
+            return Err(refused(format!("without an aggregate that makes more than {BRANCHES_MAX} relations")));
+        }
+        let mut all = Vec::new();
+        for shift_ms in shifts {
+            let Placement { predicate, borders } = cut.placement(Shift::By(shift_ms))?;
+            let exprs: Vec<Expr> = (0..width).map(column).chain(borders).collect();
             for piece in &pieces {
                 all.push(self.compose(piece.clone(), predicate.as_ref(), &exprs, &input.columns));
             }
@@ -51,54 +90,92 @@ impl Lowering<'_> {
     }
 }
 
-fn copies(window: &WindowSpec, time: usize, at: Location) -> Result<Vec<Placement>> {
-    let border = |border: &str, size_ms, offset_ms| window_call(border, time, size_ms, offset_ms);
-    let moved = |expr: Expr, ms: i64| match ms {
-        0 => expr,
-        _ => expr + lit(ScalarValue::DurationMillisecond(Some(ms))),
-    };
-    let few = |copies: i64| match copies {
-        ..=COPIES_MAX => Ok(0..copies),
-        _ => Err(unsupported(
-            at,
-            format!("{} with {copies} windows for each row and no aggregate", name(window)),
-            "Aggregate over the windows, or take fewer.",
-        )),
-    };
-    match *window {
-        WindowSpec::Tumble { size_ms, offset_ms } => {
-            let borders = [
-                border("$window_start", size_ms, offset_ms)?,
-                border("$window_end", size_ms, offset_ms)?,
-                border("$window_time", size_ms, offset_ms)?,
-            ];
-            Ok(vec![Placement { predicate: None, borders }])
+/// Each row once with each of these intervals behind its columns.
+fn with_each(input: &Arc<Rel>, shifts_ms: impl Iterator<Item = i64>) -> Result<Arc<Rel>> {
+    let array = call("$array", shifts_ms.map(interval).collect())?;
+    let found = [
+        Column::plain("$shift", DataType::Duration(TimeUnit::Millisecond), true),
+        Column::plain("ORDINALITY", DataType::Int32, false),
+    ];
+    let columns = passed_on(&input.columns).into_iter().chain(found).collect();
+    let each = Each::Unnest { array, outer: false, condition: None };
+    Ok(Arc::new(Rel { kind: Kind::Each { input: Arc::clone(input), each }, columns }))
+}
+
+fn interval(ms: i64) -> Expr {
+    lit(ScalarValue::DurationMillisecond(Some(ms)))
+}
+
+impl Shift {
+    /// A time, moved by this and by so much more.
+    fn moved(self, time: Expr, more_ms: i64) -> Expr {
+        match self {
+            Self::By(ms) if ms + more_ms == 0 => time,
+            Self::By(ms) => time + interval(ms + more_ms),
+            Self::Column(index) => Self::By(0).moved(time, more_ms) + column(index),
         }
-        // The last window begins with the slide that the row is in; those before it end earlier.
-        WindowSpec::Hop { size_ms, slide_ms, offset_ms } => few(size_ms / slide_ms)?
-            .map(|earlier| {
-                let (back_ms, more_ms) = (earlier * slide_ms, size_ms - slide_ms);
-                let borders = [
-                    moved(border("$window_start", slide_ms, offset_ms)?, -back_ms),
-                    moved(border("$window_end", slide_ms, offset_ms)?, more_ms - back_ms),
-                    moved(border("$window_time", slide_ms, offset_ms)?, more_ms - back_ms),
-                ];
-                Ok(Placement { predicate: None, borders })
-            })
-            .collect(),
-        // The shortest window ends with the step that the row is in; the longest has the full size.
-        WindowSpec::Cumulate { size_ms, step_ms, offset_ms } => few(size_ms / step_ms)?
-            .map(|later| {
-                let end = moved(border("$window_end", step_ms, offset_ms)?, later * step_ms);
+    }
+}
+
+impl Cut<'_> {
+    /// In how many windows a row lies at most, and how far each is from the one before.
+    fn copies(&self) -> (i64, i64) {
+        match self.window {
+            WindowSpec::Tumble { .. } | WindowSpec::Session { .. } => (1, 0),
+            WindowSpec::Hop { size_ms, slide_ms, .. } => ((size_ms - 1) / slide_ms + 1, -slide_ms),
+            WindowSpec::Cumulate { size_ms, step_ms, .. } => (size_ms / step_ms, step_ms),
+        }
+    }
+
+    fn placement(&self, shift: Shift) -> Result<Placement> {
+        let Placement { predicate, borders: [start, end, time] } = self.as_shown(shift)?;
+        let borders = match self.zone {
+            None => [as_border(start, self.border)?, as_border(end, self.border)?, time],
+            // Where clocks show a time twice, a window has the rows of both.
+            Some(zone) => {
+                let end = call("$last_from_local", vec![end, lit(zone)])?;
+                [call("$from_local", vec![start, lit(zone)])?, end.clone(), end - interval(1)]
+            }
+        };
+        Ok(Placement { predicate, borders })
+    }
+
+    /// With the borders that clocks show.
+    fn as_shown(&self, shift: Shift) -> Result<Placement> {
+        let border = |border: &str, size_ms, offset_ms| window_call(border, self.time.clone(), size_ms, offset_ms);
+        let ends = |step_ms, offset_ms, more_ms| -> Result<[Expr; 2]> {
+            let moved = |name| border(name, step_ms, offset_ms).map(|end| shift.moved(end, more_ms));
+            Ok([moved("$window_end")?, moved("$window_time")?])
+        };
+        match self.window {
+            WindowSpec::Tumble { size_ms, offset_ms } => {
+                let [end, time] = ends(size_ms, offset_ms, 0)?;
+                Ok(Placement { predicate: None, borders: [border("$window_start", size_ms, offset_ms)?, end, time] })
+            }
+            // The last window begins with the slide that the row is in; those before it end earlier, the first one maybe before the row.
+            WindowSpec::Hop { size_ms, slide_ms, offset_ms } => {
+                let start = shift.moved(border("$window_start", slide_ms, offset_ms)?, 0);
+                let [end, time] = ends(slide_ms, offset_ms, size_ms - slide_ms)?;
+                let holds_row = border("$window_start", 1, 0)?.lt(end.clone());
+                Ok(Placement { predicate: (size_ms % slide_ms != 0).then_some(holds_row), borders: [start, end, time] })
+            }
+            // The shortest window ends with the step that the row is in; the longest has the full size.
+            WindowSpec::Cumulate { size_ms, step_ms, offset_ms } => {
+                let [end, time] = ends(step_ms, offset_ms, 0)?;
                 let longest = border("$window_end", size_ms, offset_ms)?;
-                let borders = [
-                    border("$window_start", size_ms, offset_ms)?,
-                    end.clone(),
-                    moved(border("$window_time", step_ms, offset_ms)?, later * step_ms),
-                ];
-                Ok(Placement { predicate: (later > 0).then(|| end.lt_eq(longest)), borders })
-            })
-            .collect(),
-        WindowSpec::Session { .. } => Err(Error::internal("the borders of sessions follow from no row alone")),
+                let predicate = match (self.zone, shift) {
+                    (None, Shift::By(0)) => None,
+                    (None, _) => Some(end.clone().lt_eq(longest)),
+                    // A step that ends at a time which clocks leave out would be a later one over again.
+                    (Some(zone), _) => {
+                        let instant = call("$from_local", vec![end.clone(), lit(zone)])?;
+                        let exists = call("$to_local", vec![instant, lit(zone)])?.eq(end.clone());
+                        Some(end.clone().eq(longest.clone()).or(end.clone().lt(longest).and(exists)))
+                    }
+                };
+                Ok(Placement { predicate, borders: [border("$window_start", size_ms, offset_ms)?, end, time] })
+            }
+            WindowSpec::Session { .. } => Err(Error::internal("the borders of sessions follow from no row alone")),
+        }
     }
 }

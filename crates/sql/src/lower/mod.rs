@@ -99,7 +99,7 @@ impl<'a> Lowering<'a> {
                 Ok(pieces.into_iter().map(compose).collect())
             }
             Kind::Window { window: WindowSpec::Session { .. }, .. } => self.in_sessions(rel),
-            Kind::Window { input, window, time, partition: _, at } => self.in_windows(input, (window, *time), *at),
+            Kind::Window { .. } => self.in_windows(rel),
             Kind::Aggregate { .. } => self.aggregate(rel),
             Kind::Group { .. } => {
                 let node = match self.known(rel) {

@@ -180,7 +180,7 @@ impl Uids {
     /// The window that a relation's rows are in, with its time column.
     fn window_form(&self, rel: &Rel) -> String {
         match &rel.kind {
-            Kind::Window { input, window, time, .. } => {
+            Kind::Window { input, window, time, zone, .. } => {
                 let window = match window {
                     WindowSpec::Tumble { size_ms, offset_ms } => format!("tumble {size_ms} {offset_ms}"),
                     WindowSpec::Hop { size_ms, slide_ms, offset_ms } => format!("hop {size_ms} {slide_ms} {offset_ms}"),
@@ -192,7 +192,8 @@ impl Uids {
                 // The time names the table or the aggregate that rows come from, and nothing in between.
                 let rows =
                     if has_rows_of_above(input) { String::new() } else { format!(" of {}", self.rows_form(input)) };
-                format!("{window} {}{rows}", self.column_form(input, *time))
+                let zone = zone.as_ref().map_or(String::new(), |zone| format!(" in {zone}"));
+                format!("{window}{zone} {}{rows}", self.column_form(input, *time))
             }
             Kind::Aggregate { .. }
             | Kind::Group { window_end: Some(_), .. }

@@ -8,6 +8,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::logical_expr::{ExprSchemable, lit};
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_functions::types;
 use weir_types::graph::{WindowColumn, WindowSpec};
 use weir_types::{Error, Result};
 
@@ -17,9 +18,7 @@ use super::node::{Node, NodeKind, WindowNode};
 use super::piece::PreCalc;
 use crate::bind::over::{placeholder, resolve};
 use crate::error::{invalid, unsupported};
-use crate::relations::{
-    Column, Kind, Rel, Role, column, column_index, columns_of, internal, numbered_schema, substitute,
-};
+use crate::relations::{Column, Kind, Rel, column, column_index, columns_of, internal, numbered_schema, substitute};
 
 impl Lowering<'_> {
     pub(super) fn aggregate(&mut self, rel: &Arc<Rel>) -> Result<Vec<Piece>> {
@@ -43,7 +42,8 @@ impl Lowering<'_> {
                 exprs[start] = column(end) - lit(ScalarValue::DurationMillisecond(Some(size_ms)));
             }
             Some(WindowSpec::Cumulate { size_ms, offset_ms, .. }) => {
-                exprs[start] = window_call("$window_start", time, size_ms, offset_ms)?;
+                exprs[start] =
+                    as_border(window_call("$window_start", column(time), size_ms, offset_ms)?, windowed.border)?;
             }
             _ => {}
         }
@@ -109,6 +109,8 @@ struct Windowed<'r> {
     window: WindowSpec,
     /// The time attribute in `base`.
     time: usize,
+    /// The column of the windows' starts.
+    border: &'r Column,
     /// Over the columns of `base`, and behind them those of the window.
     predicate: Option<Expr>,
     exprs: Vec<Expr>,
@@ -136,11 +138,13 @@ impl<'r> Windowed<'r> {
             predicate = crate::relations::simplify::conjunction(own.iter().cloned().chain(above));
             rel = input;
         }
+        let border = &aggregate.columns[aggregate.columns.len() - 3];
         let windowed = match &rel.kind {
-            Kind::Window { input: base, window, time, partition, at } => Self {
+            Kind::Window { input: base, window, time, zone: _, partition, at } => Self {
                 base: Arc::clone(base),
                 window: *window,
                 time: *time,
+                border,
                 predicate,
                 exprs,
                 grouped_again: None,
@@ -152,7 +156,7 @@ impl<'r> Windowed<'r> {
                 // Each result lies in the last slide or step of its window, by its window_time.
                 let (size_ms, offset_ms) = match below.window {
                     WindowSpec::Tumble { size_ms, offset_ms } => (size_ms, offset_ms),
-                    WindowSpec::Hop { slide_ms, offset_ms, .. } => (slide_ms, offset_ms),
+                    WindowSpec::Hop { size_ms, slide_ms, offset_ms } => (slide_ms, offset_ms + size_ms % slide_ms),
                     WindowSpec::Cumulate { step_ms, offset_ms, .. } => (step_ms, offset_ms),
                     WindowSpec::Session { .. } => {
                         return Err(unsupported(
@@ -167,6 +171,7 @@ impl<'r> Windowed<'r> {
                     base: Arc::clone(rel),
                     window: WindowSpec::Tumble { size_ms, offset_ms },
                     time: rel.columns.len() - 1,
+                    border,
                     predicate,
                     exprs,
                     grouped_again: below.grouped_again.or(Some(below.window)),
@@ -215,10 +220,16 @@ impl<'r> Windowed<'r> {
         if !reads_window {
             return Ok(expr);
         }
-        let exprs = tumble_exprs(&self.window, self.time, &self.base).ok_or_else(|| {
+        let WindowSpec::Tumble { size_ms, offset_ms } = self.window else {
             let what = format!("computing with the columns of a {} before it is aggregated", name(&self.window));
-            unsupported(self.at, what, "Use them in SELECT or HAVING.")
-        })??;
+            return Err(unsupported(self.at, what, "Use them in SELECT or HAVING."));
+        };
+        let of = |name: &str| window_call(name, column(self.time), size_ms, offset_ms);
+        let exprs = [
+            as_border(of("$window_start")?, self.border)?,
+            as_border(of("$window_end")?, self.border)?,
+            of("$window_time")?,
+        ];
         Ok(substitute(&expr, &mut |index| if index < width { column(index) } else { exprs[index - width].clone() }))
     }
 
@@ -259,16 +270,16 @@ pub(super) fn name(window: &WindowSpec) -> &'static str {
     }
 }
 
-/// window_start, window_end and window_time as functions of the time; none for windows that overlap or depend on other rows.
-fn tumble_exprs(window: &WindowSpec, time: usize, base: &Rel) -> Option<Result<Vec<Expr>>> {
-    let WindowSpec::Tumble { size_ms, offset_ms } = *window else { return None };
-    debug_assert!(base.columns[time].role != Role::Plain);
-    let names = ["$window_start", "$window_end", "$window_time"];
-    Some(names.into_iter().map(|name| window_call(name, time, size_ms, offset_ms)).collect())
+/// A function of the window that a time lies in, where windows are side by side.
+pub(super) fn window_call(name: &str, time: Expr, size_ms: i64, offset_ms: i64) -> Result<Expr> {
+    call(name, vec![time, lit(size_ms), lit(offset_ms)])
 }
 
-/// A function of the window that a time lies in, where windows are side by side.
-pub(super) fn window_call(name: &str, time: usize, size_ms: i64, offset_ms: i64) -> Result<Expr> {
-    let udf = weir_functions::registry().function(name).map_err(internal)?;
-    Ok(udf.call(vec![column(time), lit(size_ms), lit(offset_ms)]))
+/// The start or end that such a function gives, as a value of a border's column: in a time zone that is an instant.
+pub(super) fn as_border(time: Expr, border: &Column) -> Result<Expr> {
+    if types::is_instant(&border.data_type) { call("$from_local", vec![time, lit("UTC")]) } else { Ok(time) }
+}
+
+pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
+    Ok(weir_functions::registry().function(name).map_err(internal)?.call(arguments))
 }

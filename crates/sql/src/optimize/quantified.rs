@@ -2,6 +2,7 @@
 //!
 //! - `NOT IN` and `ALL` leave a row out if the comparison is true, or unknown, with some row. So they are two joins: one by the
 //!   comparison, which is a key where it is an equality, and one with the subquery's summary: has it rows, and a NULL among them?
+//! - With several values there is a join for each choice of those that are equal, the others being unknown.
 //! - A value is less than one of the subquery's if it is less than the greatest.
 
 use std::sync::Arc;
@@ -16,7 +17,9 @@ use weir_types::graph::{AggregateFunction, JoinKind};
 use super::Optimizer;
 use super::conditions::{is_movable, is_order};
 use crate::bind::aggregates::result_type;
+use crate::query::quantified::NULLABLE_MAX;
 use crate::relations::join::{Reads, join, of_right};
+use crate::relations::simplify::conjuncts;
 use crate::relations::{Call, Column, Join, Key, Rel, column, internal, numbered_schema};
 
 /// `left op right`, each over the columns of its side of a join.
@@ -48,6 +51,11 @@ impl Optimizer<'_> {
         let Some(condition) = own.condition.as_ref().filter(|_| own.kind.is_filter() && !is_hinted) else {
             return Ok(None);
         };
+        if own.kind == JoinKind::Anti
+            && let Some(rows) = by_several(own, condition)?
+        {
+            return Ok(Some(rows));
+        }
         let (condition, or_unknown) = match condition {
             Expr::IsNotFalse(condition) if own.kind == JoinKind::Anti => (condition.as_ref(), true),
             condition => (condition, false),
@@ -64,7 +72,7 @@ impl Optimizer<'_> {
             }
             None => return Ok(None),
         };
-        Ok(Some(if or_unknown { without_unknown(compared, own, comparison)? } else { compared }))
+        Ok(Some(if or_unknown { without_unknown(compared, own, &[comparison], 1)? } else { compared }))
     }
 }
 
@@ -93,22 +101,42 @@ fn by_extremes(own: &Join, Comparison { sides: [left, right], op }: &Comparison)
     join(own.kind, Arc::clone(&own.left), Arc::clone(&own.right).group(Vec::new(), calls), on, None).map(Some)
 }
 
-/// Those of the left side's rows with which the comparison is never NULL. Each meets two rows at most.
-fn without_unknown(
-    rows: Arc<Rel>,
-    own: &Join,
-    Comparison { sides: [left, right], .. }: Comparison,
-) -> Result<Arc<Rel>> {
+/// Those of the left side's rows for which no row of the right side is equal in some comparisons and unknown in the others: in
+/// those whose bits `unknown` has. The right side is boiled down to what is compared and which of the others are NULL, so that each row
+/// meets a few at most.
+fn without_unknown(rows: Arc<Rel>, own: &Join, comparisons: &[Comparison], unknown: usize) -> Result<Arc<Rel>> {
     let (schema, width) = (numbered_schema(&own.right.columns)?, own.left.columns.len());
-    let key = |(index, key): (usize, &Key)| {
-        let data_type = key.sides[1].get_type(&schema).map_err(internal)?;
-        Ok((key.sides[1].clone(), Column::plain(format!("$key{index}"), data_type, true)))
+    let among = |wanted: bool| {
+        let picked = comparisons.iter().enumerate().filter(move |(bit, _)| (unknown >> bit & 1 == 1) == wanted);
+        picked.map(|(_, comparison)| &comparison.sides)
     };
-    let mut keys = own.keys.iter().enumerate().map(key).collect::<Result<Vec<_>>>()?;
-    let is_null = column(width + keys.len()).or(left.is_null());
-    keys.push((right.is_null(), Column::plain("$null", DataType::Boolean, false)));
-    let equal =
-        |(index, key): (usize, &Key)| Key { sides: [key.sides[0].clone(), column(index)], ..*key }.condition(width);
-    let on = own.keys.iter().enumerate().map(equal).chain([is_null]).collect();
+    let equal = among(false).map(|sides| Key { sides: sides.clone(), nulls_equal: false });
+    let (mut keys, mut on) = (Vec::new(), Vec::new());
+    for Key { sides: [left, right], nulls_equal } in own.keys.iter().cloned().chain(equal) {
+        let data_type = right.get_type(&schema).map_err(internal)?;
+        on.push(Key { sides: [left, column(keys.len())], nulls_equal }.condition(width));
+        keys.push((right, Column::plain(format!("$key{}", keys.len()), data_type, true)));
+    }
+    for [left, right] in among(true) {
+        on.push(column(width + keys.len()).or(left.clone().is_null()));
+        keys.push((right.clone().is_null(), Column::plain("$null", DataType::Boolean, false)));
+    }
     join(JoinKind::Anti, rows, Arc::clone(&own.right).group(keys, Vec::new()), on, None)
+}
+
+/// The rows of `(x, y) NOT IN (…)` where several of the values may be NULL, if that is what an anti join's condition says.
+fn by_several(own: &Join, condition: &Expr) -> Result<Option<Arc<Rel>>> {
+    let width = own.left.columns.len();
+    let comparison = |condition: Expr| match condition {
+        Expr::IsNotFalse(equal) => Comparison::of(&equal, width).filter(|found| found.op == Operator::Eq),
+        _ => None,
+    };
+    let comparisons = conjuncts(condition).into_iter().map(comparison).collect::<Option<Vec<_>>>();
+    let Some(comparisons) = comparisons.filter(|all| (2..=NULLABLE_MAX).contains(&all.len())) else { return Ok(None) };
+    let equal = comparisons.iter().map(|found| Key { sides: found.sides.clone(), nulls_equal: false }.condition(width));
+    let left = Arc::clone(&own.left).timeless();
+    let rows = join(JoinKind::Anti, left, Arc::clone(&own.right), keys(own).chain(equal).collect(), None)?;
+    (1..1 << comparisons.len())
+        .try_fold(rows, |rows, unknown| without_unknown(rows, own, &comparisons, unknown))
+        .map(Some)
 }

@@ -1,19 +1,22 @@
 //! Statements that declare tables, views and databases, change them or drop them.
 
+use std::sync::Arc;
+
 use sqlparser::ast::{Ident, Query};
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::Planner;
+use crate::bind::{Context, Scope, Value};
 use crate::error::invalid;
 use crate::query::{Binder, with_names};
-use crate::relations::{Column, Role};
+use crate::relations::{Column, Rel, Role};
 use crate::show;
 use crate::syntax::data_type::SqlType;
 use crate::syntax::places::{Places, prefix};
 use crate::syntax::temporary::swap;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert};
-use crate::tables::{Entry, Written, create};
+use crate::tables::{Entry, Written, create, flink_options};
 
 impl Planner<'_> {
     /// `CREATE TABLE`
@@ -28,7 +31,20 @@ impl Planner<'_> {
     }
 
     fn declare(&mut self, definition: &CreateTable, at: Location) -> Result<()> {
-        let table = create::create(definition, at, self.time_zone())?;
+        let names_connector = definition.options.iter().any(|(option, _)| option.key.starts_with("connector"));
+        // What a session declares stays, and is to be of use by itself.
+        let is_built_upon = self.context.session.is_none() && self.built_upon.contains(&definition.name.value);
+        let table = match create::create(definition, at, self.time_zone()) {
+            Err(error) if !names_connector && is_built_upon => {
+                self.catalog.templates.insert(definition.name.value.clone(), error);
+                return Ok(());
+            }
+            table => table?,
+        };
+        let is_ignored = |key: &str| flink_options::is_ignored(key) && !table.connector.options.contains_key(key);
+        for (option, _) in definition.options.iter().filter(|(option, _)| is_ignored(&option.key)) {
+            self.catalog.remark(format!("option '{}' has no effect in Weir and is ignored", option.key));
+        }
         if let Some((Ident { value: column, span, .. }, _)) =
             definition.watermark.as_ref().filter(|_| definition.has_source_watermark())
         {
@@ -54,6 +70,7 @@ impl Planner<'_> {
             self.declared(&table.name, false)?;
         }
         self.catalog.entries.remove(&old.value);
+        self.catalog.templates.remove(&old.value);
         self.declare(table, at)
     }
 
@@ -88,6 +105,7 @@ impl Planner<'_> {
                 .with_hint("DROP its tables first, or write CASCADE."));
         }
         self.catalog.entries.retain(|table, _| !own(table));
+        self.catalog.templates.retain(|table, _| !own(table));
         self.hidden.entries.retain(|table, _| !own(table));
         self.catalog.places = places.clone();
         Ok(())
@@ -95,7 +113,7 @@ impl Planner<'_> {
 
     /// Whether the name is taken and that is all right.
     fn declared(&mut self, name: &Ident, if_not_exists: bool) -> Result<bool> {
-        match self.catalog.entries.contains_key(&name.value) {
+        match self.catalog.entries.contains_key(&name.value) || self.catalog.templates.contains_key(&name.value) {
             true if if_not_exists => {
                 // Nothing of the statement is looked at, nor are its hints.
                 self.catalog.hints.clear();
@@ -110,6 +128,7 @@ impl Planner<'_> {
     /// `CREATE TABLE … AS SELECT …`: a table with the query's columns and those of its own, and an INSERT.
     fn create_table_as(&mut self, definition: &CreateTable, query: &Query, at: Location) -> Result<()> {
         let rel = Binder::new(&self.catalog, self.time_zone()).query(query, at)?;
+        let rel = self.as_shown(rel, at)?;
         let names = told_apart(&rel.columns);
         let columns = columns_as_selected(definition, &rel.columns, &names)?;
         let definition = CreateTable { columns, ..definition.clone() };
@@ -119,6 +138,23 @@ impl Planner<'_> {
         let write = self.insert(&Insert { location: at, table, partition, columns, query })?;
         self.writes.push(write);
         Ok(())
+    }
+
+    /// The rows of a query as a table has them that takes its columns from it: borders of windows are what clocks show.
+    pub(super) fn as_shown(&self, rel: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+        if !rel.columns.iter().any(|column| column.is_shown_local) {
+            return Ok(rel);
+        }
+        let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone());
+        let shown = |(index, column): (usize, &Column)| {
+            if !column.is_shown_local {
+                return Ok((cx.column(index).expr, column.clone()));
+            }
+            let Value { expr, data_type, .. } = cx.local(cx.column(index))?;
+            Ok((expr, Column { data_type, role: Role::Plain, is_shown_local: false, ..column.clone() }))
+        };
+        let shown = rel.columns.iter().enumerate().map(shown).collect::<Result<Vec<_>>>()?;
+        Ok(rel.project(shown))
     }
 
     pub(super) fn create_view(&mut self, view: &CreateView, at: Location) -> Result<()> {
@@ -158,6 +194,7 @@ impl Planner<'_> {
                 Ok(())
             }
             (_, Some(_)) => Err(invalid(at, format!("{} is no {what}", name.value))),
+            ("table", None) if self.catalog.templates.remove(&name.value).is_some() => Ok(()),
             (_, None) if self.catalog.broken.remove(&name.value).is_some() || if_exists => Ok(()),
             (_, None) => {
                 Err(invalid(at, format!("{what} {} does not exist", name.value)).with_hint("Write IF EXISTS."))

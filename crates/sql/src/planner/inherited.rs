@@ -58,7 +58,7 @@ impl<'c> Inherited<'c> {
             return all;
         }
         let mut text = script.to_lowercase();
-        if ["show", "database"].iter().any(|word| text.contains(word)) {
+        if ["show", "database", "catalog"].iter().any(|word| text.contains(word)) {
             return all;
         }
         let mut waiting = std::mem::take(&mut all.declared);

@@ -1,6 +1,7 @@
 //! Aggregates: over the windows that a window function assigns, and over all rows of a key.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, TimeUnit};
@@ -156,8 +157,8 @@ impl Binder<'_> {
 fn closing(aggregate: Rel) -> Arc<Rel> {
     let Kind::Aggregate { input, keys, sets, calls, hint } = &aggregate.kind else { return Arc::new(aggregate) };
     let border = |role| input.columns.iter().position(|column| column.role == role);
-    let (Some(start), Some(end), true) = (border(Role::WindowStart), border(Role::WindowEnd), keeps_windows(input))
-    else {
+    let closes = keeps_windows(input) || reads_borders(input, aggregate.exprs());
+    let (Some(start), Some(end), true) = (border(Role::WindowStart), border(Role::WindowEnd), closes) else {
         return Arc::new(aggregate);
     };
     // The borders come first, since the last key may be the number of a grouping set.
@@ -182,16 +183,34 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
 }
 
 /// Whether rows that are in windows of event time are grouped by the borders that they have: they come from a table
-/// whose rows are updated and deleted, or from an operator that passes each on before the watermark ends its window.
+/// whose rows are updated and deleted, lie in windows of unequal lengths, or come from an operator that passes each on before the watermark ends its window.
 fn keeps_windows(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::Living { input, .. } => keeps_windows(input),
+        Kind::Window { zone: Some(_), .. } => true,
         Kind::Window { input, window, .. } => {
             let changes = |table: &Arc<crate::relations::Table>| !table.connector.brings().is_inserts();
             !matches!(window, WindowSpec::Session { .. }) && (is_replaced(input) || tables(input).iter().any(changes))
         }
         Kind::Group { window_end, .. } => window_end.is_some(),
         Kind::Join(_) | Kind::Over { .. } | Kind::Rank { .. } => true,
+        _ => false,
+    }
+}
+
+/// Whether expressions over a relation, or its filters, tell overlapping windows apart: then a row does not count alike in all of them.
+fn reads_borders(rel: &Rel, exprs: Vec<&Expr>) -> bool {
+    let mut read = BTreeSet::new();
+    for expr in exprs {
+        columns_of(expr, &mut |index| read.extend([index]));
+    }
+    match &rel.kind {
+        Kind::Calc { input, predicate, exprs } => {
+            reads_borders(input, read.iter().map(|index| &exprs[*index]).chain(predicate).collect())
+        }
+        Kind::Window { input, window: WindowSpec::Hop { .. } | WindowSpec::Cumulate { .. }, .. } => {
+            read.last() >= Some(&input.columns.len())
+        }
         _ => false,
     }
 }
@@ -262,26 +281,23 @@ fn aggregate_rel(
             columns,
         };
     }
-    let of_role = |wanted: Role| input.iter().find(|column| column.role == wanted);
-    let local = DataType::Timestamp(TimeUnit::Millisecond, None);
-    let type_of = |role: Role| match of_role(role).filter(|_| role != Role::Plain) {
-        Some(column) => column.data_type.clone(),
-        None => local.clone(),
-    };
+    let local = Column::plain("", DataType::Timestamp(TimeUnit::Millisecond, None), false);
+    let like = |roles: &[Role]| input.iter().find(|column| roles.contains(&column.role)).unwrap_or(&local);
+    let border = like(&[Role::WindowStart, Role::WindowEnd, Role::ClockStart, Role::ClockEnd]);
+    let time =
+        input.iter().find(|column| matches!(column.role, Role::WindowTime | Role::WindowProctime)).unwrap_or(border);
     // The clock's windows are over when their results come: no watermark tells what is in them.
     let roles = match input.iter().any(|column| column.role.is_of_clock_window()) {
         true => [Role::Plain, Role::Plain, Role::WindowProctime],
         false => [Role::WindowStart, Role::WindowEnd, Role::WindowTime],
     };
-    for (name, role) in ["window_start", "window_end", "window_time"].into_iter().zip(roles) {
+    for ((name, like), role) in
+        [("window_start", border), ("window_end", border), ("window_time", time)].into_iter().zip(roles)
+    {
         columns.push(Column {
-            name: name.to_owned(),
-            data_type: type_of(role),
-            nullable: false,
             role,
-            length: None,
-            at: None,
-            weight: 1,
+            is_shown_local: like.is_shown_local,
+            ..Column::plain(name, like.data_type.clone(), false)
         });
     }
     Rel { kind: Kind::Aggregate { input: rel, keys: group_keys, sets, calls, hint }, columns }

@@ -5,7 +5,6 @@ use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
 use super::binder::{Binder, Source};
-use super::window_function::windowed;
 use crate::bind::group_window::{example, group_function};
 use crate::bind::{Context, GroupWindow};
 use crate::error::{invalid, start, unsupported};
@@ -33,7 +32,7 @@ impl Binder<'_> {
         let (window, time) = cx.window_of(name, &arguments)?;
         let first = source.rel.columns.len();
         // Sessions are those of the keys that the query groups by.
-        let rel = windowed(source.rel.clone(), (window, None), time, COLUMNS, place);
+        let rel = self.windowed(source.rel.clone(), (window, None), time, COLUMNS, place)?;
         let source = Source { rel, relations: source.relations.clone() };
         Ok(Some((source, GroupWindow { window, time, first })))
     }

@@ -19,7 +19,7 @@ mod on;
 mod order;
 mod over;
 mod projection;
-mod quantified;
+pub(crate) mod quantified;
 mod scalar;
 pub(crate) mod sets;
 mod subquery;

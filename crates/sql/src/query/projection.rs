@@ -12,7 +12,7 @@ use super::binder::{Binder, Source};
 use crate::bind::aggregates::is_aggregate;
 use crate::bind::{Context, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
-use crate::relations::{Column, Role, column, columns_of, substitute};
+use crate::relations::{Column, Role, column, column_index, columns_of, substitute};
 use crate::syntax::clauses::unit_of_difference;
 use crate::syntax::data_type::{NESTED_MAX, nesting};
 
@@ -169,7 +169,8 @@ impl Item<'_> {
         let (data_type, nullable) = (value.data_type.clone(), value.nullable);
         let written = if let ItemExpr::Ast(expr) = self.expr { Some(expr) } else { None };
         let length = crate::bind::lengths::of(written, value, input);
-        Ok(Column { name, data_type, nullable, role, length, at: Some(self.at), weight: weight.max(1) })
+        let is_shown_local = column_index(&value.expr).is_some_and(|index| input[index].is_shown_local);
+        Ok(Column { name, data_type, nullable, role, length, is_shown_local, at: Some(self.at), weight: weight.max(1) })
     }
 }
 

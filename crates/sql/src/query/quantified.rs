@@ -24,6 +24,9 @@ use crate::relations::outer::OuterRow;
 use crate::relations::simplify::conjunction;
 use crate::relations::{Call, Column, Rel, column, internal, numbered_schema};
 
+/// Most values of `(x, y) IN` that are found by keys although some may be NULL: each doubles the joins.
+pub(crate) const NULLABLE_MAX: usize = 3;
+
 /// A subquery that is asked in several ways.
 struct Question<'q> {
     scalars: &'q Scalars<'q>,
@@ -102,12 +105,42 @@ impl Question<'_> {
     /// Whether the comparison is NULL with some row, given that it is true with none.
     fn is_unknown(&self, pairs: &[Pair]) -> Result<Expr> {
         let [Pair { wanted, found }] = pairs else {
-            return self.has_row(pairs, |(wanted, found)| wanted.eq(found).is_not_false());
+            if pairs.len() > NULLABLE_MAX {
+                return self.has_row(pairs, |(wanted, found)| wanted.eq(found).is_not_false());
+            }
+            let each = (1..1 << pairs.len()).filter_map(|unknown| self.is_unknown_in(pairs, unknown));
+            return Ok(each.reduce(Expr::or).unwrap_or_else(|| lit(false)));
         };
         let has_null = Call::of(AggregateFunction::Max, found.expr.clone().is_null(), DataType::Boolean);
         let rel = Arc::clone(&self.rel).group(Vec::new(), vec![has_null]);
         let has_null = self.scalars.add((self.rows(rel), Vec::new()), column(0), &BTreeMap::new());
         Ok(has_null.clone().or(has_null.is_not_null().and(wanted.expr.clone().is_null())))
+    }
+
+    /// Whether there is a row with which the pairs are unknown whose bits are set, and the others equal; none: that cannot be.
+    fn is_unknown_in(&self, pairs: &[Pair], unknown: usize) -> Option<Expr> {
+        let among =
+            |bits: usize| pairs.iter().enumerate().filter(move |(bit, _)| bits >> bit & 1 == 1).map(|(_, pair)| pair);
+        if among(unknown).any(|pair| !pair.wanted.nullable && !pair.found.nullable) {
+            return None;
+        }
+        let key = |(index, Pair { found, .. }): (usize, &Pair)| {
+            (found.expr.clone(), Column::plain(format!("$key{index}"), found.data_type.clone(), found.nullable))
+        };
+        let keys: Vec<_> = among(!unknown).enumerate().map(key).collect();
+        // For each choice of the subquery's values: are they all NULL in some row, and the others in the row around?
+        let (named, further) = self.named(pairs);
+        let (mut calls, mut cases) = (Vec::new(), Vec::new());
+        for nulls in (0..=unknown).filter(|nulls| nulls & !unknown == 0) {
+            let own = named.iter().enumerate().filter(|(bit, _)| (unknown & !nulls) >> bit & 1 == 1);
+            let own = own.map(|(_, wanted)| wanted.clone().is_null());
+            cases.push(own.fold(column(keys.len() + calls.len()).is_true(), Expr::and));
+            let are_null = conjunction(among(nulls).map(|pair| pair.found.expr.clone().is_null()));
+            calls.push(Call::of(AggregateFunction::Max, are_null.unwrap_or_else(|| lit(true)), DataType::Boolean));
+        }
+        let rel = self.rows(Arc::clone(&self.rel).group(keys, calls));
+        let equal = among(!unknown).map(|pair| (pair.wanted.expr.clone(), Operator::Eq)).collect();
+        Some(self.scalars.add((rel, equal), cases.into_iter().reduce(Expr::or)?, &further))
     }
 
     /// Whether a row fulfils a condition with each of its values. This does look at all rows, for each distinct question.

@@ -112,7 +112,8 @@ fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str,
         };
         let (nullable, weight) = (a.nullable || b.nullable, a.weight.max(b.weight));
         let length = a.length.filter(|_| a.length == b.length);
-        Ok(Column { name: a.name.clone(), data_type, nullable, role, length, at: a.at, weight })
+        let is_shown_local = a.is_shown_local && b.is_shown_local;
+        Ok(Column { name: a.name.clone(), data_type, nullable, role, length, is_shown_local, at: a.at, weight })
     };
     left.iter().zip(right).map(pair).collect()
 }

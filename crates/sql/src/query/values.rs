@@ -28,6 +28,7 @@ impl Catalog {
                 primary_key: Vec::new(),
                 connector: weir_connector_kinds::single_row(),
                 late_rows_table: None,
+                idle_timeout_ms: None,
                 time_zone: "UTC".to_owned(),
             })
         });

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, TimeUnit};
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned};
 use sqlparser::tokenizer::Location;
+use weir_functions::{time, types};
 use weir_types::Result;
 use weir_types::graph::WindowSpec;
 
 use super::binder::Binder;
 use crate::bind::Context;
-use crate::bind::group_window::{check_time, multiple, positive};
+use crate::bind::group_window::{check_time, multiple, positive, without_gaps};
 use crate::bind::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::deduplicated::timed;
@@ -72,7 +73,7 @@ impl Binder<'_> {
             return Err(invalid(at, format!("the rows have a column {} already", hidden.name))
                 .with_hint("Call it otherwise where it is selected: window_start AS …."));
         }
-        let rel = windowed(rel, (window, partition), time, WINDOW_COLUMNS, at);
+        let rel = self.windowed(rel, (window, partition), time, WINDOW_COLUMNS, at)?;
         match window {
             WindowSpec::Session { .. } => Ok(late_for_their_times(&rel)),
             _ => Ok(rel),
@@ -138,7 +139,7 @@ impl Binder<'_> {
         let scope = crate::bind::Scope::nameless(&rel.columns);
         let value = Context::new(scope, at, self.time_zone).bind(column_name)?;
         let index = column_index(&value.expr).ok_or_else(missing)?;
-        check_time(&rel.columns[index], self.time_zone, start(column_name.span(), at))?;
+        check_time(&rel.columns[index], start(column_name.span(), at))?;
         Ok(index)
     }
 }
@@ -155,22 +156,50 @@ fn late_for_their_times(rel: &Arc<Rel>) -> Arc<Rel> {
 /// What a window function calls its columns.
 const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
 
-/// A relation with its rows in windows, whose borders are the last columns.
-pub(crate) fn windowed(
-    input: Arc<Rel>,
-    (window, partition): (WindowSpec, Option<Vec<usize>>),
-    time: usize,
-    names: [&str; 3],
-    at: Location,
-) -> Arc<Rel> {
-    let known = input.columns.iter().map(|column| Column { role: column.role.without_window(), ..column.clone() });
-    let columns = known.chain(window_columns(&input.columns[time], names)).collect();
-    Arc::new(Rel { kind: Kind::Window { input, window, time, partition, at }, columns })
+impl Binder<'_> {
+    /// A relation with its rows in windows, whose borders are the last columns.
+    pub(crate) fn windowed(
+        &self,
+        input: Arc<Rel>,
+        (window, partition): (WindowSpec, Option<Vec<usize>>),
+        time: usize,
+        names: [&str; 3],
+        at: Location,
+    ) -> Result<Arc<Rel>> {
+        let is_zoned = types::is_instant(&input.columns[time].data_type) && self.time_zone != "UTC";
+        let (window, zone) = match is_zoned.then(|| shifted(window, self.time_zone)) {
+            None => (window, None),
+            Some(Some(shifted)) => (shifted, None),
+            Some(None) if input.columns[time].role.is_event_time() => (window, Some(self.time_zone.to_owned())),
+            Some(None) => {
+                let what = format!("such a window of processing time in {}, where clocks are set,", self.time_zone);
+                let hint =
+                    "Take windows of an hour or less, event time, or a 'table.local-time-zone' such as 'GMT+01:00'.";
+                return Err(unsupported(at, what, hint));
+            }
+        };
+        let known = input.columns.iter().map(|column| Column { role: column.role.without_window(), ..column.clone() });
+        let columns = known.chain(window_columns(&input.columns[time], names, is_zoned)).collect();
+        Ok(Arc::new(Rel { kind: Kind::Window { input, window, time, zone, partition, at }, columns }))
+    }
 }
 
-/// Start, end and time of windows over a column.
-fn window_columns(time: &Column, names: [&str; 3]) -> [Column; 3] {
-    let local = DataType::Timestamp(TimeUnit::Millisecond, None);
+/// The windows of instants that begin when those of a zone's clocks do; none if they would not all year.
+fn shifted(mut window: WindowSpec, zone: &str) -> Option<WindowSpec> {
+    match &mut window {
+        WindowSpec::Tumble { size_ms: period_ms, offset_ms }
+        | WindowSpec::Hop { slide_ms: period_ms, offset_ms, .. }
+        | WindowSpec::Cumulate { size_ms: period_ms, offset_ms, .. } => {
+            let east_ms = time::steady_offset_ms(time::zone(zone)?, *period_ms)?;
+            *offset_ms = offset_ms.saturating_sub(east_ms).rem_euclid(*period_ms);
+        }
+        WindowSpec::Session { .. } => {}
+    }
+    Some(window)
+}
+
+/// Start, end and time of windows over a column. Watermarks are compared with them, so that in a time zone they are instants.
+fn window_columns(time: &Column, names: [&str; 3], is_zoned: bool) -> [Column; 3] {
     let zone = match &time.data_type {
         DataType::Timestamp(_, zone) => zone.clone(),
         _ => None,
@@ -179,20 +208,13 @@ fn window_columns(time: &Column, names: [&str; 3]) -> [Column; 3] {
         true => [Role::ClockStart, Role::ClockEnd, Role::WindowProctime],
         false => [Role::WindowStart, Role::WindowEnd, Role::WindowTime],
     };
-    let column = |name: &str, data_type, role| Column {
-        name: name.to_owned(),
-        data_type,
-        nullable: false,
+    let column = |name: &str, zone, role| Column {
         role,
-        length: None,
-        at: None,
-        weight: 1,
+        ..Column::plain(name, DataType::Timestamp(TimeUnit::Millisecond, zone), false)
     };
-    [
-        column(names[0], local.clone(), first),
-        column(names[1], local, end),
-        column(names[2], DataType::Timestamp(TimeUnit::Millisecond, zone), last),
-    ]
+    let border =
+        |name, role| Column { is_shown_local: is_zoned, ..column(name, zone.clone().filter(|_| is_zoned), role) };
+    [border(names[0], first), border(names[1], end), column(names[2], zone.clone(), last)]
 }
 
 fn arguments<'e>(name: &str, order: &[&str], function: &'e ast::Function, at: Location) -> Result<Arguments<'e>> {
@@ -256,12 +278,12 @@ fn window_spec(name: &str, arguments: &Arguments<'_>, at: Location) -> Result<Wi
         "SESSION" => Ok(WindowSpec::Session { gap_ms: size_ms }),
         "CUMULATE" => {
             let step_ms = length(arguments.slide, "step")?;
-            multiple(size_ms, (step_ms, "step"), at)?;
+            multiple(size_ms, step_ms, at)?;
             Ok(WindowSpec::Cumulate { size_ms, step_ms, offset_ms })
         }
         _ => {
             let slide_ms = length(arguments.slide, "slide")?;
-            multiple(size_ms, (slide_ms, "slide"), at)?;
+            without_gaps(size_ms, slide_ms, at)?;
             Ok(WindowSpec::Hop { size_ms, slide_ms, offset_ms })
         }
     }

@@ -82,6 +82,8 @@ pub(crate) struct Column {
     pub(crate) role: Role,
     /// Longest text or bytes, where its table says so, and whether all are so long; of a TIMESTAMP, the digits of a second.
     pub(crate) length: Option<(u32, bool)>,
+    /// An instant that people know as the TIMESTAMP which clocks show then: the border of a window in a time zone.
+    pub(crate) is_shown_local: bool,
     /// Where the script computes it, for messages.
     pub(crate) at: Option<Location>,
     /// How large its expression is over columns of tables: what views build upon each other.
@@ -90,7 +92,16 @@ pub(crate) struct Column {
 
 impl Column {
     pub(crate) fn plain(name: impl Into<String>, data_type: DataType, nullable: bool) -> Self {
-        Self { name: name.into(), data_type, nullable, role: Role::Plain, length: None, at: None, weight: 1 }
+        Self {
+            name: name.into(),
+            data_type,
+            nullable,
+            role: Role::Plain,
+            length: None,
+            is_shown_local: false,
+            at: None,
+            weight: 1,
+        }
     }
 
     pub(crate) fn field(&self) -> Field {

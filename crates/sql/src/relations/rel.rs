@@ -59,6 +59,8 @@ pub(crate) enum Kind {
         input: Arc<Rel>,
         window: WindowSpec,
         time: usize,
+        /// The time zone by whose clocks windows are cut, if they are not all as long as they say: a day may have 23 hours.
+        zone: Option<String>,
         /// For sessions: the columns whose values have sessions of their own; none: the keys of whoever aggregates.
         partition: Option<Vec<usize>>,
         at: Location,

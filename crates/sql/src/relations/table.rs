@@ -46,6 +46,8 @@ pub(crate) struct Table {
     pub(crate) primary_key: Vec<usize>,
     pub(crate) connector: ConnectorSpec,
     pub(crate) late_rows_table: Option<String>,
+    /// After how long its partitions are idle, if it says so itself.
+    pub(crate) idle_timeout_ms: Option<u64>,
     /// The session's where it was declared: its clocks show the instants of metadata in a TIMESTAMP.
     pub(crate) time_zone: String,
 }

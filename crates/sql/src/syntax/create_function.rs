@@ -10,7 +10,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::registry;
 use weir_types::Result;
 
-use super::places::DATABASE;
+use super::places::{DATABASE, apart};
 use super::reader::Reader;
 use super::statement::{CreateFunction, DropFunction, Statement, StatementKind};
 use crate::error::{invalid, unsupported};
@@ -159,6 +159,6 @@ fn rename(expr: &mut Expr, calls: &Calls) {
     if let Some(builtin) = calls.created.get(&name.value.to_lowercase()) {
         name.value = (*builtin).to_owned();
     } else if name.value.eq_ignore_ascii_case("CURRENT_DATABASE") {
-        *expr = Expr::Value(Value::SingleQuotedString(calls.database.clone()).with_span(name.span));
+        *expr = Expr::Value(Value::SingleQuotedString(apart(&calls.database).1.to_owned()).with_span(name.span));
     }
 }

@@ -1,7 +1,7 @@
-//! Where tables are: in Flink's one catalog, in its first database or in others that the script creates. The planner knows a table by
-//! one name, which has its database before it unless that is the first one.
+//! Where tables are: in Flink's first catalog and its first database, or in others that the script creates. The planner knows a table by
+//! one name, which has its database before it unless that is the first one; a database likewise has its catalog before it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
@@ -9,13 +9,11 @@ use weir_types::Result;
 
 use crate::error::{invalid, nearest, unsupported};
 
-/// The only catalog.
+/// The catalog that is always there.
 pub(crate) const CATALOG: &str = "default_catalog";
 
 /// The database that is always there.
 pub(crate) const DATABASE: &str = "default_database";
-
-const HINT: &str = "All tables are in default_catalog: leave other names out.";
 
 /// The databases that there are, and the one in use.
 #[derive(Clone, Debug)]
@@ -24,11 +22,18 @@ pub(crate) struct Places {
     /// Those that were there before the script, which may create its own all the same.
     lent: BTreeSet<String>,
     current: String,
+    /// By catalog: the database that `USE CATALOG` leads to.
+    firsts: BTreeMap<String, String>,
 }
 
 impl Default for Places {
     fn default() -> Self {
-        Self { databases: [DATABASE.to_owned()].into(), lent: BTreeSet::new(), current: DATABASE.to_owned() }
+        Self {
+            databases: [DATABASE.to_owned()].into(),
+            lent: BTreeSet::new(),
+            current: DATABASE.to_owned(),
+            firsts: BTreeMap::new(),
+        }
     }
 }
 
@@ -55,16 +60,90 @@ impl Places {
     /// The table that a name of one, two or three parts means, by the planner's name.
     pub(crate) fn table(&self, names: &[Ident], at: Location) -> Result<Ident> {
         let (database, table) = match names {
-            [table] => (self.current.as_str(), table),
-            [database, table] => (database.value.as_str(), table),
-            [catalog, database, table] if catalog.value == CATALOG => (database.value.as_str(), table),
+            [] => return Err(invalid(at, "a table has a name")),
+            [table] => (self.current.clone(), table),
+            [database @ .., table] => (self.database(database, at)?.value, table),
+        };
+        self.known(&database, at)?;
+        Ok(Ident { value: format!("{}{}", prefix(&database), table.value), ..table.clone() })
+    }
+
+    /// The database that a name of one or two parts means, by the planner's name.
+    pub(super) fn database(&self, names: &[Ident], at: Location) -> Result<Ident> {
+        let (catalog, database) = match names {
+            [database] => (self.catalog(), database),
+            [catalog, database] => (self.known_catalog(catalog)?, database),
             _ => {
                 let name = names.iter().map(Ident::to_string).collect::<Vec<_>>().join(".");
-                return Err(unsupported(at, format!("the qualified table name {name}"), HINT));
+                return Err(invalid(at, format!("{name} names no database")).with_hint("Write catalog.database.table."));
             }
         };
-        self.known(database, at)?;
-        Ok(Ident { value: format!("{}{}", prefix(database), table.value), ..table.clone() })
+        if database.value.contains('.') {
+            return Err(unsupported(database.span.start, "a dot in the name of a database", "Write _ in its place."));
+        }
+        let value = if catalog == CATALOG { database.value.clone() } else { format!("{catalog}.{}", database.value) };
+        Ok(Ident { value, ..database.clone() })
+    }
+
+    /// The catalog in use.
+    pub(super) fn catalog(&self) -> &str {
+        apart(&self.current).0
+    }
+
+    /// There is a catalog for as long as it has a database.
+    pub(super) fn catalogs(&self) -> BTreeSet<&str> {
+        self.databases.iter().map(|database| apart(database).0).collect()
+    }
+
+    pub(super) fn known_catalog<'n>(&self, catalog: &'n Ident) -> Result<&'n str> {
+        if self.catalogs().contains(catalog.value.as_str()) {
+            return Ok(&catalog.value);
+        }
+        Err(invalid(catalog.span.start, format!("catalog {} does not exist", catalog.value))
+            .with_hint("CREATE CATALOG name WITH ('type' = 'generic_in_memory') makes one."))
+    }
+
+    pub(super) fn enter_catalog(&mut self, catalog: &Ident) -> Result<()> {
+        let catalog = self.known_catalog(catalog)?;
+        let named = self.firsts.get(catalog).filter(|first| self.databases.contains(*first));
+        let any = || self.databases.iter().find(|database| catalog != CATALOG && apart(database).0 == catalog);
+        self.current = named.or_else(any).map_or(DATABASE, String::as_str).to_owned();
+        Ok(())
+    }
+
+    pub(super) fn create_catalog(&mut self, catalog: &Ident, first: &str, if_not_exists: bool) -> Result<()> {
+        let (name, at) = (&catalog.value, catalog.span.start);
+        let is_own = |database: &String| apart(database).0 == name && !self.lent.contains(database);
+        if self.databases.iter().any(is_own) {
+            let taken = invalid(at, format!("catalog {name} exists already")).with_hint("Write IF NOT EXISTS.");
+            return if if_not_exists { Ok(()) } else { Err(taken) };
+        }
+        if self.databases.contains(name) || name.contains('.') || first.contains('.') {
+            return Err(unsupported(
+                at,
+                "a catalog with the name of a database, or with dots in names,",
+                "Call it otherwise.",
+            ));
+        }
+        let first = format!("{name}.{first}");
+        self.lent.remove(&first);
+        self.databases.insert(first.clone());
+        self.firsts.insert(name.clone(), first);
+        Ok(())
+    }
+
+    /// Whether it was there.
+    pub(super) fn remove_catalog(&mut self, catalog: &Ident, if_exists: bool) -> Result<bool> {
+        let (name, at) = (catalog.value.as_str(), catalog.span.start);
+        if name == self.catalog() {
+            return Err(invalid(at, format!("catalog {name} is in use")).with_hint("USE another one first."));
+        }
+        if name == CATALOG {
+            return Err(unsupported(at, format!("dropping {CATALOG}"), "Leave it there."));
+        }
+        let found = self.known_catalog(catalog);
+        self.databases.retain(|database| apart(database).0 != name);
+        if if_exists { Ok(found.is_ok()) } else { found.map(|_| true) }
     }
 
     /// The database in use.
@@ -95,6 +174,13 @@ impl Places {
 
     pub(super) fn create(&mut self, database: &Ident, if_not_exists: bool) -> Result<()> {
         let name = &database.value;
+        if self.catalogs().contains(name.as_str()) {
+            return Err(unsupported(
+                database.span.start,
+                "a database with the name of a catalog",
+                "Call it otherwise.",
+            ));
+        }
         let is_lent = self.lent.remove(name);
         if !self.databases.insert(name.clone()) && !if_not_exists && !is_lent {
             return Err(invalid(database.span.start, format!("database {name} exists already"))
@@ -117,6 +203,11 @@ impl Places {
         }
         Ok(self.databases.remove(name))
     }
+}
+
+/// The catalog of a database, and what it is called there.
+pub(super) fn apart(database: &str) -> (&str, &str) {
+    database.split_once('.').unwrap_or((CATALOG, database))
 }
 
 /// What the planner's names of a database's tables begin with.

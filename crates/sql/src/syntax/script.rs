@@ -136,6 +136,9 @@ impl Reader<'_> {
             return self.show(location);
         }
         if self.word("DESCRIBE") || self.word("DESC") {
+            if self.peek_word("CATALOG") && matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
+                return self.describe_catalog();
+            }
             self.word("EXTENDED");
             return Ok(StatementKind::Describe(self.table_name()?));
         }
@@ -160,6 +163,9 @@ impl Reader<'_> {
                 "CREATE OR REPLACE of anything but a table or view",
                 "DROP … IF EXISTS first.",
             ));
+        }
+        if self.word("CATALOG") {
+            return self.create_catalog();
         }
         if self.word("DATABASE") {
             return self.create_database();
@@ -226,6 +232,9 @@ impl Reader<'_> {
 
     fn drop(&mut self) -> Result<StatementKind> {
         self.word("TEMPORARY");
+        if self.word("CATALOG") {
+            return self.drop_catalog();
+        }
         if self.word("DATABASE") {
             return self.drop_database();
         }

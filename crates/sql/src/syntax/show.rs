@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
-use super::places::{CATALOG, prefix};
+use super::places::{apart, prefix};
 use super::reader::Reader;
 use super::statement::{NamePattern, Show, Shown, StatementKind};
 use crate::error::unsupported;
@@ -26,13 +26,22 @@ impl Reader<'_> {
         } else if self.words(&["CREATE", "TABLE"]) || self.words(&["CREATE", "VIEW"]) {
             Shown::Definition(self.table_name()?)
         } else if self.word("DATABASES") {
-            Shown::Names("database name", self.places.databases().cloned().collect())
+            let named = if self.word("FROM") || self.word("IN") { Some(self.identifier()?) } else { None };
+            let catalog = named.as_ref().map_or(Ok(self.places.catalog()), |named| self.places.known_catalog(named))?;
+            let own = self.places.databases().map(|database| apart(database)).filter(|(of, _)| *of == catalog);
+            Shown::Names("database name", own.map(|(_, database)| database.to_owned()).collect())
         } else if self.words(&["CURRENT", "DATABASE"]) {
-            Shown::Names("current database name", vec![self.places.current().to_owned()])
+            Shown::Names("current database name", vec![apart(self.places.current()).1.to_owned()])
         } else if self.word("CATALOGS") {
-            Shown::Names("catalog name", vec![CATALOG.to_owned()])
+            Shown::Names("catalog name", self.places.catalogs().into_iter().map(str::to_owned).collect())
         } else if self.words(&["CURRENT", "CATALOG"]) {
-            Shown::Names("current catalog name", vec![CATALOG.to_owned()])
+            Shown::Names("current catalog name", vec![self.places.catalog().to_owned()])
+        } else if self.words(&["CREATE", "CATALOG"]) {
+            let catalog = self.identifier()?;
+            let name = self.places.known_catalog(&catalog)?;
+            Shown::Names("result", vec![format!("CREATE CATALOG `{name}` WITH ('type' = 'generic_in_memory');")])
+        } else if self.word("JARS") {
+            Shown::Names("jars", Vec::new())
         } else if self.word("MODULES") || self.words(&["FULL", "MODULES"]) {
             Shown::Names("module name", vec!["core".to_owned()])
         } else if self.words(&["USER", "FUNCTIONS"]) {
@@ -47,6 +56,15 @@ impl Reader<'_> {
             return Err(unsupported(location, format!("SHOW {what}"), KNOWN));
         };
         Ok(StatementKind::Show(Show { what, like: self.name_pattern()? }))
+    }
+
+    /// `CATALOG name`, behind `DESCRIBE`.
+    pub(super) fn describe_catalog(&mut self) -> Result<StatementKind> {
+        self.expect_word("CATALOG")?;
+        self.word("EXTENDED");
+        let catalog = self.identifier()?;
+        let said = format!("{}: generic_in_memory", self.places.known_catalog(&catalog)?);
+        Ok(StatementKind::Show(Show { what: Shown::Names("catalog", vec![said]), like: None }))
     }
 
     fn name_pattern(&mut self) -> Result<Option<NamePattern>> {

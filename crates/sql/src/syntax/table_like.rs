@@ -1,7 +1,7 @@
 //! `CREATE TABLE … LIKE other (options)`: the definition of a table written out with what it takes over from another. What
 //! `ALTER TABLE` changes is written out here too, as it may be of such a table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sqlparser::tokenizer::{Location, Token};
 use weir_types::Result;
@@ -19,6 +19,16 @@ const CONSTRAINTS: usize = 2;
 const WATERMARKS: usize = 3;
 const OPTIONS: usize = 4;
 const PARTITIONS: usize = 5;
+
+/// The tables that others are declared LIKE, or that are altered: these need not be whole.
+pub(crate) fn built_upon(statements: &[Statement]) -> BTreeSet<String> {
+    let named = |statement: &Statement| match &statement.kind {
+        StatementKind::CreateTable(table) => table.like.as_ref().map(|like| like.table.value.clone()),
+        StatementKind::AlterTable(alter) => Some(alter.table.value.clone()),
+        _ => None,
+    };
+    statements.iter().filter_map(named).collect()
+}
 
 impl Reader<'_> {
     /// Behind `LIKE`.

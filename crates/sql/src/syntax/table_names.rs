@@ -1,15 +1,15 @@
-//! Names of tables, databases and the catalog in statements.
+//! Names of tables, databases and catalogs in statements.
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
 use weir_types::Result;
 
-use super::places::CATALOG;
 use super::reader::Reader;
 use super::statement::StatementKind;
-use crate::error::unsupported;
+use crate::error::{invalid, unsupported};
 
-const CATALOG_HINT: &str = "There is default_catalog alone.";
+/// The option of a catalog that names the database which it has at first.
+const FIRST_DATABASE: &str = "default-database";
 
 impl Reader<'_> {
     /// The name of a table or view, as the planner has it.
@@ -31,22 +31,47 @@ impl Reader<'_> {
     /// `[catalog.]database`
     pub(super) fn database_name(&mut self) -> Result<Ident> {
         let here = self.here();
-        let mut names = self.names()?;
-        let database = names.pop();
-        match (database, names.as_slice()) {
-            (Some(database), []) => Ok(database),
-            (Some(database), [catalog]) if catalog.value == CATALOG => Ok(database),
-            _ => Err(unsupported(here, "another catalog", CATALOG_HINT)),
+        let names = self.names()?;
+        self.places.database(&names, here)
+    }
+
+    /// Behind `CREATE CATALOG`.
+    pub(super) fn create_catalog(&mut self) -> Result<StatementKind> {
+        let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
+        let catalog = self.identifier()?;
+        if self.word("COMMENT") {
+            self.text("the comment's text")?;
         }
+        let options = if self.word("WITH") { self.options()? } else { Vec::new() };
+        let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
+        if given("type") != Some("generic_in_memory") {
+            let hint = "Declare the tables with CREATE TABLE.";
+            return Err(unsupported(catalog.span.start, "a catalog of another 'type' than 'generic_in_memory'", hint));
+        }
+        if let Some((other, _)) =
+            options.iter().find(|(option, _)| !["type", FIRST_DATABASE].contains(&option.key.as_str()))
+        {
+            return Err(invalid(other.location, format!("a catalog has no option '{}'", other.key)));
+        }
+        self.places.create_catalog(&catalog, given(FIRST_DATABASE).unwrap_or("default"), if_not_exists)?;
+        Ok(StatementKind::Places(self.places.clone()))
+    }
+
+    /// Behind `DROP CATALOG`. The names of its tables begin with its own, as those of a database's do.
+    pub(super) fn drop_catalog(&mut self) -> Result<StatementKind> {
+        let if_exists = self.words(&["IF", "EXISTS"]);
+        let name = self.identifier()?;
+        if !self.places.remove_catalog(&name, if_exists)? {
+            return Ok(StatementKind::Nothing);
+        }
+        Ok(StatementKind::DropDatabase { name, cascade: true, places: self.places.clone() })
     }
 
     /// `USE CATALOG name`, `USE [catalog.]database`: where tables are that are named alone.
     pub(crate) fn use_place(&mut self) -> Result<StatementKind> {
         if self.word("CATALOG") {
-            let here = self.here();
-            if self.identifier()?.value != CATALOG {
-                return Err(unsupported(here, "another catalog", CATALOG_HINT));
-            }
+            let catalog = self.identifier()?;
+            self.places.enter_catalog(&catalog)?;
         } else if self.words(&["MODULES", "core"]) {
             return Ok(StatementKind::Nothing);
         } else {

@@ -54,6 +54,8 @@ impl Entry {
 pub(crate) struct Catalog {
     pub(crate) entries: BTreeMap<String, Entry>,
     pub(crate) broken: BTreeMap<String, Broken>,
+    /// Tables without a connector, which others are declared LIKE; with what whoever reads or writes one is told.
+    pub(crate) templates: BTreeMap<String, Error>,
     /// Those of the statement at hand.
     pub(crate) hints: Vec<TableHint>,
     /// Which database a name is in that names none.
@@ -99,6 +101,9 @@ impl Catalog {
             return Err(invalid(name.span.start, format!("{kind} {} cannot be read any more", name.value))
                 .with_detail(error.message.clone())
                 .with_hint("Declare what it needs, or DROP it."));
+        }
+        if let Some(error) = self.templates.get(&name.value).filter(|_| found.is_none()) {
+            return Err(error.clone());
         }
         let Some(Entry::Table(declared, _)) = &found else { return Ok(found) };
         let Some(hint) = self.hints.iter().find(|hint| hint.taken_by(name)) else { return Ok(found) };

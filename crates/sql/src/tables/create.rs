@@ -11,7 +11,7 @@ use weir_types::Result;
 use weir_types::connector::{ConnectorKind, LATE_ROWS_TABLE, Partitions};
 use weir_types::graph::ConnectorSpec;
 
-use super::declared;
+use super::{declared, flink_options};
 use crate::bind::{Context, Relation, Scope, Value, lengths};
 use crate::error::{invalid, nearest, placed, start};
 use crate::relations::{Column, Origin, Role, Table, Watermark, substitute};
@@ -37,6 +37,7 @@ pub(crate) fn create(definition: &CreateTable, at: Location, time_zone: &str) ->
         primary_key: Vec::new(),
         connector,
         late_rows_table,
+        idle_timeout_ms: flink_options::idle_timeout_ms(&definition.options)?,
         time_zone: time_zone.to_owned(),
     };
     stored_columns(definition, &mut table)?;
@@ -92,7 +93,8 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: L
     }
     let connector = connector(&[options.as_slice(), given].concat(), at)?;
     let late_rows_table = connector.options.get(LATE_ROWS_TABLE).cloned();
-    let mut table = Table { connector, late_rows_table, ..table.clone() };
+    let idle_timeout_ms = flink_options::idle_timeout_ms(given)?.or(table.idle_timeout_ms);
+    let mut table = Table { connector, late_rows_table, idle_timeout_ms, ..table.clone() };
     check_upserts(&table, at)?;
     declared::check_hint(&mut table, at)?;
     Ok(table)
@@ -292,6 +294,9 @@ fn connector(options: &[(TableOption, String)], end: Location) -> Result<Connect
     let mut values = BTreeMap::new();
     for (option, value) in options.iter().filter(|(option, _)| option.key != "connector") {
         let Some(spec) = descriptor.option(&option.key) else {
+            if flink_options::is_known(&option.key) {
+                continue;
+            }
             let error = invalid(option.location, format!("connector '{kind}' has no option '{}'", option.key));
             let keys = || descriptor.options().map(|spec| spec.key);
             return Err(match nearest(&option.key, keys()) {

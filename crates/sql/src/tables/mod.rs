@@ -3,6 +3,7 @@
 mod catalog;
 pub(crate) mod create;
 mod declared;
+pub(crate) mod flink_options;
 mod legacy_options;
 mod upsert;
 

@@ -47,17 +47,20 @@ fn a_cast_keeps_the_digits_of_a_second_that_it_names() {
 }
 
 #[test]
-fn a_date_has_a_year_of_which_the_century_is_known() {
+fn a_date_has_the_year_that_is_written() {
     check_constant("CAST('2024-1-5' AS DATE)", "DATE", "2024-01-05");
     check_constant("CAST('2024' AS DATE)", "DATE", "2024-01-01");
     check_constant("CAST('2024-02' AS DATE)", "DATE", "2024-02-01");
     check_constant("CAST('123' AS DATE)", "DATE", "0123-01-01");
     check_constant("CAST('10' AS TIME)", "TIME(3)", "10:00:00");
-    check_constant("TRY_CAST('24-01-05' AS DATE)", "DATE", "NULL");
-    for text in ["24-01-05", "24", "20240105", "5-1-1"] {
-        check_failure(&format!("CAST('{text}' AS DATE)"), "DATE", &format!("'{text}' cannot be cast to DATE"));
-    }
+    check_constant("TRY_CAST('24-01-05' AS DATE)", "DATE", "0024-01-05");
+    check_failure("CAST('20240105' AS DATE)", "DATE", "'20240105' cannot be cast to DATE");
     check_failure("CAST('24-01-05 10:00:00' AS TIMESTAMP(3))", "TIMESTAMP(3)", "cannot be cast to TIMESTAMP(3)");
+}
+
+#[test]
+fn a_time_that_is_rounded_up_to_midnight_begins_the_day_anew() {
+    check_constant("CEIL(TIME '23:30:00' TO HOUR)", "TIME(3)", "00:00:00");
 }
 
 #[test]

@@ -21,6 +21,8 @@ mod source;
 mod validate;
 mod window;
 
+use std::collections::BTreeMap;
+
 use arrow_schema::SchemaRef;
 use serde::{Deserialize, Serialize};
 
@@ -199,6 +201,13 @@ impl JobGraph {
         self.edges.iter().filter(move |edge| edge.to == id)
     }
 
+    /// The same of all operators that have any, for whoever would ask about each.
+    pub fn inputs_of_each(&self) -> BTreeMap<OperatorId, Vec<&Edge>> {
+        let mut inputs: BTreeMap<OperatorId, Vec<&Edge>> = BTreeMap::new();
+        self.edges.iter().for_each(|edge| inputs.entry(edge.to).or_default().push(edge));
+        inputs
+    }
+
     /// Edges out of an operator, chained ones included.
     pub fn outputs(&self, id: OperatorId) -> impl Iterator<Item = &Edge> {
         self.edges.iter().filter(move |edge| edge.from == id)
@@ -221,9 +230,29 @@ impl JobGraph {
     /// The changes that flow out of an operator; for a sink, into it.
     pub fn changelog(&self, id: OperatorId) -> Changelog {
         // Depth is bounded: every step goes to an operator further up.
+        self.changelog_behind(id, self.inputs(id), |from| self.changelog(from))
+    }
+
+    /// The same of all operators.
+    pub fn changelog_of_each(&self) -> BTreeMap<OperatorId, Changelog> {
+        let (inputs, mut all) = (self.inputs_of_each(), BTreeMap::new());
+        for Operator { id, .. } in &self.operators {
+            let of = |from| all.get(&from).copied().unwrap_or(Changelog::INSERTS);
+            let changelog = self.changelog_behind(*id, inputs.get(id).into_iter().flatten().copied(), of);
+            all.insert(*id, changelog);
+        }
+        all
+    }
+
+    fn changelog_behind<'g>(
+        &self,
+        id: OperatorId,
+        inputs: impl Iterator<Item = &'g Edge>,
+        of: impl Fn(OperatorId) -> Changelog,
+    ) -> Changelog {
         let input = || {
-            let inputs = self.inputs(id).filter(|edge| edge.output == Output::Main);
-            inputs.map(|edge| self.changelog(edge.from)).fold(Changelog::INSERTS, Changelog::or)
+            let inputs = inputs.filter(|edge| edge.output == Output::Main);
+            inputs.map(|edge| of(edge.from)).fold(Changelog::INSERTS, Changelog::or)
         };
         match self.operator(id).map(|operator| &operator.spec) {
             None

@@ -61,6 +61,9 @@ pub struct SourceSpec {
     pub metadata: BTreeMap<usize, String>,
     /// Filters of the form `column IN (values)` that the connector applies itself (nexmark's `event_type`).
     pub pushed_filters: Vec<PushedFilter>,
+    /// Over the metadata columns alone, where all rows of a split have the same values in them: a split of which this does not hold need
+    /// not be read. Readers filter its rows all the same.
+    pub split_filter: Option<ScalarExpr>,
     /// Computed columns and projection on top of `scan_schema`; none: the scan's columns as they are.
     pub calc: Option<CalcSpec>,
     /// Watermarks, over the columns after `calc`.

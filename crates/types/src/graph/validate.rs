@@ -1,9 +1,10 @@
 //! Checks of a graph that comes from elsewhere: what it says about operators, edges and columns holds together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Exchange, JobGraph, OperatorSpec};
+use super::{Edge, Exchange, JobGraph, OperatorSpec};
 use crate::error::{Error, Result};
+use crate::ids::OperatorId;
 
 /// How many columns an operator has.
 pub(super) struct Columns {
@@ -48,19 +49,20 @@ impl JobGraph {
     /// # Errors
     /// `INVALID_ARGUMENT` naming the operator or edge that breaks one.
     pub fn validate(&self) -> Result<()> {
-        let mut seen = BTreeSet::new();
+        let (all, mut seen) = (self.inputs_of_each(), BTreeSet::new());
         for operator in &self.operators {
-            let chained = self.inputs(operator.id).filter(|edge| edge.exchange == Exchange::Chained).count();
-            let edges = self.inputs(operator.id).count();
+            let inputs = all.get(&operator.id).map_or(&[][..], Vec::as_slice);
+            let chained = inputs.iter().filter(|edge| edge.exchange == Exchange::Chained).count();
+            let edges = inputs.len();
             if chained > 1 || (chained == 1 && edges > 1) {
                 return Err(Error::invalid(format!("operator {} is chained and has other inputs", operator.id)));
             }
-            let given: BTreeSet<usize> = self.inputs(operator.id).map(|edge| edge.input).collect();
+            let given: BTreeSet<usize> = inputs.iter().map(|edge| edge.input).collect();
             if !given.iter().copied().eq(0..operator.spec.inputs()) {
                 let (wanted, given) = (operator.spec.inputs(), given.len());
                 return Err(Error::invalid(format!("operator {} has {given} inputs, not {wanted}", operator.id)));
             }
-            if let Some(edge) = self.inputs(operator.id).find(|edge| !seen.contains(&edge.from)) {
+            if let Some(edge) = inputs.iter().find(|edge| !seen.contains(&edge.from)) {
                 return Err(Error::invalid(format!("edge {} → {} is not in topological order", edge.from, edge.to)));
             }
             if !seen.insert(operator.id) {
@@ -69,14 +71,17 @@ impl JobGraph {
         }
         match self.edges.iter().find(|edge| !seen.contains(&edge.to) || !seen.contains(&edge.from)) {
             Some(edge) => Err(Error::invalid(format!("edge {} → {} has an unknown end", edge.from, edge.to))),
-            None => self.validate_columns(),
+            None => self.validate_columns(&all),
         }
     }
 
     /// No column number lies outside of its schema, so that operators and exchanges may index without asking.
-    fn validate_columns(&self) -> Result<()> {
+    fn validate_columns(&self, inputs: &BTreeMap<OperatorId, Vec<&Edge>>) -> Result<()> {
         for operator in &self.operators {
-            let width = |input| self.input_schema(operator.id, input).map_or(0, |schema| schema.fields().len());
+            let width = |input| {
+                let edge = inputs.get(&operator.id).and_then(|edges| edges.iter().find(|edge| edge.input == input));
+                edge.and_then(|edge| self.edge_schema(edge)).map_or(0, |schema| schema.fields().len())
+            };
             let columns = Columns {
                 what: format!("operator {}", operator.id),
                 inputs: (0..operator.spec.inputs()).map(width).collect(),

@@ -35,7 +35,8 @@ impl TryFrom<pb::Connector> for ConnectorSpec {
 
 impl From<&SourceSpec> for pb::Source {
     fn from(source: &SourceSpec) -> Self {
-        let SourceSpec { table, connector, scan_schema, metadata, pushed_filters, calc, watermark } = source;
+        let SourceSpec { table, connector, scan_schema, metadata, pushed_filters, split_filter, calc, watermark } =
+            source;
         Self {
             table: table.clone(),
             connector: Some(connector.into()),
@@ -48,6 +49,7 @@ impl From<&SourceSpec> for pb::Source {
                     values: values.clone(),
                 })
                 .collect(),
+            split_filter: split_filter.as_ref().map(Into::into),
             calc: calc.as_ref().map(Into::into),
             watermark: watermark.as_ref().map(|WatermarkSpec { column: index, expr, constant_delay_ms }| {
                 pb::Watermark { column: column(*index), expr: Some(expr.into()), constant_delay_ms: *constant_delay_ms }
@@ -60,7 +62,8 @@ impl TryFrom<pb::Source> for SourceSpec {
     type Error = Error;
 
     fn try_from(source: pb::Source) -> Result<Self> {
-        let pb::Source { table, connector, scan_schema_json, metadata, pushed_filters, calc, watermark } = source;
+        let pb::Source { table, connector, scan_schema_json, metadata, pushed_filters, split_filter, calc, watermark } =
+            source;
         let watermark = match watermark {
             None => None,
             Some(pb::Watermark { column, expr, constant_delay_ms }) => Some(WatermarkSpec {
@@ -78,6 +81,7 @@ impl TryFrom<pb::Source> for SourceSpec {
                 .into_iter()
                 .map(|pb::PushedFilter { column, values }| PushedFilter { column, values })
                 .collect(),
+            split_filter: split_filter.map(Into::into),
             calc: calc.map(Into::into),
             watermark,
         })

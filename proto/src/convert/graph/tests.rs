@@ -49,6 +49,7 @@ fn source() -> OperatorSpec {
         connector: connector(nexmark::KIND),
         scan_schema: Arc::new(Schema::new(scan())),
         metadata: BTreeMap::from([(2, "timestamp".to_owned())]),
+        split_filter: None,
         pushed_filters: vec![PushedFilter { column: "event_type".to_owned(), values: vec![-1, 2] }],
         calc: Some(CalcSpec {
             predicate: Some(expr("event_type = 2")),

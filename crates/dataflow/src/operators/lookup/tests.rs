@@ -31,6 +31,7 @@ fn spec(outer: bool, primary_key: &[usize]) -> LookupJoinSpec {
             connector,
             scan_schema: table_schema(),
             metadata: BTreeMap::new(),
+            split_filter: None,
             pushed_filters: Vec::new(),
             calc: None,
             watermark: None,

@@ -1,0 +1,43 @@
+//! Filters that spare a source whole files: those about the folders that files lie in, and about their names.
+//!
+//! Invariant: a file is left out only if no reader wants a row of it, and if no result waits for its event time.
+
+use datafusion::prelude::Expr;
+use weir_connector_kinds::filesystem::monitor_interval;
+use weir_functions::reads_watermark;
+use weir_types::connector::Partitions;
+
+use super::scan::Scan;
+use crate::lower::{Node, NodeKind};
+use crate::relations::simplify::{conjunction, conjuncts};
+use crate::relations::{Table, columns_of, substitute};
+
+/// What a file must fulfil for any of these readers to want it, over the columns of the scan.
+pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Option<Expr> {
+    // Where files have no end, windows are ended by those that nobody wants, too.
+    let is_timed = table.watermark.is_some() && monitor_interval(&table.connector).is_some();
+    if table.kind().descriptor().partitions != Partitions::Folders || is_timed {
+        return None;
+    }
+    let scanned = |condition: Expr| match &scan.exprs {
+        Some(exprs) => substitute(&condition, &mut |index| exprs[index].clone()),
+        None => condition,
+    };
+    let is_about_files = |condition: &Expr| {
+        let (mut some, mut all) = (false, true);
+        columns_of(condition, &mut |index| (some, all) = (true, all && scan.metadata.contains_key(&index)));
+        some && all && !condition.is_volatile() && !reads_watermark(condition)
+    };
+    let mut wanted: Vec<Expr> = Vec::new();
+    for reader in readers {
+        let NodeKind::Calc { predicate: Some(predicate), .. } = &reader.kind else { return None };
+        let own = conjunction(conjuncts(predicate).into_iter().map(scanned).filter(is_about_files))?;
+        if !wanted.contains(&own) {
+            wanted.push(own);
+        }
+    }
+    Some(wanted).filter(|wanted| wanted.len() <= READERS_MAX)?.into_iter().reduce(Expr::or)
+}
+
+/// Most different filters that are made one: each nests it deeper.
+const READERS_MAX: usize = 8;
