@@ -1,9 +1,9 @@
 # A cluster of hosts: three JobManagers, three TaskManagers and the stream store, each in its own container.
-# The image comes first: see docs/containers.md.
+# They speak TLS, and each sees only its own certificate. The image comes first: see docs/containers.md.
 #
 #   docker-compose -f deploy/compose.yaml up -d
 #   docker-compose -f deploy/compose.yaml run --rm weir list
-version: "3.8"
+version: "3.9"
 
 x-host: &host
   image: weir
@@ -25,10 +25,13 @@ x-health: &health
   retries: 3
   start_period: 10s
 
+x-certified: &certified
+  certificates: {condition: service_completed_successfully}
+
 x-jobmanager: &jobmanager
   <<: *host
   command: [weir-jobmanager]
-  depends_on: [store]
+  depends_on: {<<: *certified, store: {condition: service_started}}
   healthcheck: {<<: *health, test: [CMD, weir, ready, "127.0.0.1:6125"]}
 
 x-jobmanager-environment: &jobmanager-environment
@@ -37,6 +40,9 @@ x-jobmanager-environment: &jobmanager-environment
   WEIR_JOBMANAGER_HTTP__ADDRESS: 0.0.0.0:6125
   WEIR_JOBMANAGER_STORE_ADDRESS: store:6124
   WEIR_JOBMANAGER_DATA_DIR: /var/lib/weir/jobmanager
+  WEIR_JOBMANAGER_SECURITY__CA: /security/ca.pem
+  WEIR_JOBMANAGER_SECURITY__CERTIFICATE: /security/node.pem
+  WEIR_JOBMANAGER_ACCESS__ADMIN_TOKEN_FILE: /security/admin.token
   # All JobManagers and TaskManagers reach snapshots under the same path.
   WEIR_JOBMANAGER_SNAPSHOTS__CHECKPOINT_DIR: /var/lib/weir/snapshots/checkpoints
   WEIR_JOBMANAGER_SNAPSHOTS__SAVEPOINT_DIR: /var/lib/weir/snapshots/savepoints
@@ -44,8 +50,11 @@ x-jobmanager-environment: &jobmanager-environment
 x-taskmanager: &taskmanager
   <<: *host
   command: [weir-taskmanager]
-  depends_on: [jobmanager-1, jobmanager-2, jobmanager-3]
-  volumes: ["snapshots:/var/lib/weir/snapshots"]
+  depends_on:
+    <<: *certified
+    jobmanager-1: {condition: service_started}
+    jobmanager-2: {condition: service_started}
+    jobmanager-3: {condition: service_started}
   healthcheck: {<<: *health, test: [CMD, weir, ready, "127.0.0.1:7501"]}
 
 x-taskmanager-environment: &taskmanager-environment
@@ -53,8 +62,32 @@ x-taskmanager-environment: &taskmanager-environment
   WEIR_TASKMANAGER_EXCHANGE__ADDRESS: 0.0.0.0:7500
   WEIR_TASKMANAGER_HTTP__ADDRESS: 0.0.0.0:7501
   WEIR_TASKMANAGER_SLOTS: 2
+  WEIR_TASKMANAGER_SECURITY__CA: /security/ca.pem
+  WEIR_TASKMANAGER_SECURITY__CERTIFICATE: /security/node.pem
 
 services:
+  # Makes the CA and the admin's token, once, and new certificates whenever it runs: `docker-compose up certificates` renews them.
+  certificates:
+    image: weir
+    command: >-
+      weir certificates /var/lib/weir/security store jobmanager/1 jobmanager/2 jobmanager/3
+      taskmanager/taskmanager-1 taskmanager/taskmanager-2 taskmanager/taskmanager-3
+    # New volumes belong to root; the files are given to the servers' user.
+    user: "0"
+    cap_drop: [ALL]
+    cap_add: [CHOWN, DAC_OVERRIDE]
+    read_only: true
+    network_mode: none
+    volumes:
+      - security:/var/lib/weir/security
+      - store-security:/var/lib/weir/security/store
+      - jobmanager-1-security:/var/lib/weir/security/jobmanager-1
+      - jobmanager-2-security:/var/lib/weir/security/jobmanager-2
+      - jobmanager-3-security:/var/lib/weir/security/jobmanager-3
+      - taskmanager-1-security:/var/lib/weir/security/taskmanager-taskmanager-1
+      - taskmanager-2-security:/var/lib/weir/security/taskmanager-taskmanager-2
+      - taskmanager-3-security:/var/lib/weir/security/taskmanager-taskmanager-3
+
   store:
     <<: *host
     command: [weir-store]
@@ -62,21 +95,24 @@ services:
       WEIR_STORE_RPC__ADDRESS: 0.0.0.0:6124
       WEIR_STORE_HTTP__ADDRESS: 0.0.0.0:6126
       WEIR_STORE_STORAGE__DATA_DIR: /var/lib/weir/store
-    volumes: ["store:/var/lib/weir/store"]
+      WEIR_STORE_SECURITY__CA: /security/ca.pem
+      WEIR_STORE_SECURITY__CERTIFICATE: /security/node.pem
+    depends_on: *certified
+    volumes: ["store:/var/lib/weir/store", "store-security:/security:ro"]
     healthcheck: {<<: *health, test: [CMD, weir, ready, "127.0.0.1:6126"]}
 
   jobmanager-1:
     <<: *jobmanager
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 1}
-    volumes: ["jobmanager-1:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots"]
+    volumes: ["jobmanager-1:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-1-security:/security:ro"]
   jobmanager-2:
     <<: *jobmanager
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 2}
-    volumes: ["jobmanager-2:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots"]
+    volumes: ["jobmanager-2:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-2-security:/security:ro"]
   jobmanager-3:
     <<: *jobmanager
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 3}
-    volumes: ["jobmanager-3:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots"]
+    volumes: ["jobmanager-3:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-3-security:/security:ro"]
 
   taskmanager-1:
     <<: *taskmanager
@@ -84,27 +120,32 @@ services:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-1
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-1:7500
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-1-security:/security:ro"]
   taskmanager-2:
     <<: *taskmanager
     environment:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-2
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-2:7500
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-2-security:/security:ro"]
   taskmanager-3:
     <<: *taskmanager
     environment:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-3
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-3:7500
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-3-security:/security:ro"]
 
-  # The command line: `docker-compose run --rm weir list`.
+  # The command line, as the admin: `docker-compose run --rm weir list`.
   weir:
     image: weir
     entrypoint: [weir]
     environment:
       WEIR_JOBMANAGER: jobmanager-1:6123,jobmanager-2:6123,jobmanager-3:6123
       WEIR_STORE: store:6124
-    volumes: ["snapshots:/var/lib/weir/snapshots"]
+      WEIR_CA: /var/lib/weir/security/ca.pem
+      WEIR_TOKEN_FILE: /var/lib/weir/security/admin.token
+    volumes: ["snapshots:/var/lib/weir/snapshots", "security:/var/lib/weir/security:ro"]
     profiles: [tools]
 
 volumes:
@@ -113,3 +154,11 @@ volumes:
   jobmanager-1:
   jobmanager-2:
   jobmanager-3:
+  security:
+  store-security:
+  jobmanager-1-security:
+  jobmanager-2-security:
+  jobmanager-3-security:
+  taskmanager-1-security:
+  taskmanager-2-security:
+  taskmanager-3-security:

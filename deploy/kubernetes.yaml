@@ -1,7 +1,10 @@
 # A cluster in Kubernetes 1.28 or later: three JobManagers, three TaskManagers and the stream store.
 #
-#   kubectl create namespace weir && kubectl apply -n weir -f deploy/kubernetes.yaml
+#   kubectl create namespace weir && deploy/kubernetes-secrets ./weir-security | kubectl apply -n weir -f -
+#   kubectl apply -n weir -f deploy/kubernetes.yaml
 #   kubectl exec -n weir -i weir-jobmanager-1 -- weir list
+#
+# The first line makes a CA in ./weir-security, and the secrets without which no pod starts; given again, it renews the certificates.
 #
 # Before that: push the image (docs/containers.md) to a registry of yours and name it below, and give `weir-snapshots` a storage class
 # whose volumes several machines can mount at once (ReadWriteMany), such as NFS or CephFS.
@@ -11,6 +14,7 @@ metadata: {name: weir}
 data:
   WEIR_JOBMANAGER: weir-jobmanager-1.weir-jobmanager:6123,weir-jobmanager-2.weir-jobmanager:6123,weir-jobmanager-3.weir-jobmanager:6123
   WEIR_STORE: weir-store:6124
+  WEIR_CA: /security/ca.pem
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -71,12 +75,18 @@ spec:
             - {name: WEIR_STORE_RPC__ADDRESS, value: "0.0.0.0:6124"}
             - {name: WEIR_STORE_HTTP__ADDRESS, value: "0.0.0.0:6126"}
             - {name: WEIR_STORE_STORAGE__DATA_DIR, value: /var/lib/weir/store/data}
+            - {name: WEIR_STORE_SECURITY__CA, value: /security/ca.pem}
+            - {name: WEIR_STORE_SECURITY__CERTIFICATE, value: "/security/store.pem"}
+            # Port forwarding and sidecars bring others' connections over loopback.
+            - {name: WEIR_STORE_SECURITY__TRUST_LOCAL_USERS, value: "false"}
           ports: [{containerPort: 6124}, {containerPort: 6126}]
           readinessProbe: {httpGet: {path: /ready, port: 6126}, periodSeconds: 5}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: "1", memory: 1Gi}, limits: {memory: 2Gi}}
-          volumeMounts: [{name: data, mountPath: /var/lib/weir/store}, {name: tmp, mountPath: /tmp}]
-      volumes: [{name: tmp, emptyDir: {}}]
+          volumeMounts: [{name: data, mountPath: /var/lib/weir/store}, {name: tmp, mountPath: /tmp}, {name: security, mountPath: /security, readOnly: true}]
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        - {name: security, secret: {secretName: weir-store, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Gi}}}
@@ -114,6 +124,13 @@ spec:
             - {name: WEIR_JOBMANAGER_DATA_DIR, value: /var/lib/weir/jobmanager/data}
             - {name: WEIR_JOBMANAGER_SNAPSHOTS__CHECKPOINT_DIR, value: /var/lib/weir/snapshots/checkpoints}
             - {name: WEIR_JOBMANAGER_SNAPSHOTS__SAVEPOINT_DIR, value: /var/lib/weir/snapshots/savepoints}
+            - {name: WEIR_JOBMANAGER_SECURITY__CA, value: /security/ca.pem}
+            - {name: WEIR_JOBMANAGER_SECURITY__CERTIFICATE, value: "/security/$(WEIR_JOBMANAGER_CLUSTER__MEMBER).pem"}
+            # Port forwarding and sidecars bring others' connections over loopback.
+            - {name: WEIR_JOBMANAGER_SECURITY__TRUST_LOCAL_USERS, value: "false"}
+            - {name: WEIR_JOBMANAGER_ACCESS__ADMIN_TOKEN_FILE, value: /security/admin.token}
+            # For `kubectl exec … weir`, which takes no token from a file that a group can read.
+            - {name: WEIR_TOKEN, valueFrom: {secretKeyRef: {name: weir-jobmanager, key: admin.token}}}
           ports: [{containerPort: 6123}, {containerPort: 6125}]
           readinessProbe: {httpGet: {path: /ready, port: 6125}, periodSeconds: 5}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -122,7 +139,11 @@ spec:
             - {name: data, mountPath: /var/lib/weir/jobmanager}
             - {name: snapshots, mountPath: /var/lib/weir/snapshots}
             - {name: tmp, mountPath: /tmp}
-      volumes: [{name: tmp, emptyDir: {}}, {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}]
+            - {name: security, mountPath: /security, readOnly: true}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        - {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}
+        - {name: security, secret: {secretName: weir-jobmanager, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
@@ -165,9 +186,16 @@ spec:
             # One for each core, and half of the memory: docs/sizing.md.
             - {name: WEIR_TASKMANAGER_SLOTS, value: "2"}
             - {name: WEIR_TASKMANAGER_MEMORY_BUDGET, value: 2GiB}
+            - {name: WEIR_TASKMANAGER_SECURITY__CA, value: /security/ca.pem}
+            - {name: WEIR_TASKMANAGER_SECURITY__CERTIFICATE, value: "/security/$(WEIR_TASKMANAGER_ID).pem"}
+            # Port forwarding and sidecars bring others' connections over loopback.
+            - {name: WEIR_TASKMANAGER_SECURITY__TRUST_LOCAL_USERS, value: "false"}
           ports: [{containerPort: 7500}, {containerPort: 7501}]
           readinessProbe: {httpGet: {path: /ready, port: 7501}, periodSeconds: 5}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: "2", memory: 4Gi}, limits: {memory: 4Gi}}
-          volumeMounts: [{name: snapshots, mountPath: /var/lib/weir/snapshots}, {name: tmp, mountPath: /tmp}]
-      volumes: [{name: tmp, emptyDir: {}}, {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}]
+          volumeMounts: [{name: snapshots, mountPath: /var/lib/weir/snapshots}, {name: tmp, mountPath: /tmp}, {name: security, mountPath: /security, readOnly: true}]
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        - {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}
+        - {name: security, secret: {secretName: weir-taskmanager, defaultMode: 0440}}

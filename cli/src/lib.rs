@@ -28,9 +28,7 @@ pub fn main() -> ExitCode {
         Err(error) => return usage(&error),
     };
     let as_json = args.global.json;
-    let result = connect::install(&args.global)
-        .and_then(|()| weir_service::runtime::build("cli", 1))
-        .and_then(|runtime| runtime.block_on(commands::run(args)));
+    let result = weir_service::runtime::build("cli", 1).and_then(|runtime| runtime.block_on(commands::run(args)));
     if as_json { report::exit_in_json(result) } else { report::exit(result) }
 }
 

@@ -43,8 +43,11 @@ pub(crate) struct Login {
 /// # Errors
 /// `FAILED_PRECONDITION` for a file that others can read; `IO`.
 pub(crate) fn find(global: &Global) -> Result<Login> {
-    let is_local = global.jobmanager.is_none() && global.store.is_none() && ClusterFile::path(&global.dir).exists();
-    let local = Some(ClusterFile::security(&global.dir)).filter(|local| is_local && local.ca().exists());
+    let is_local = global.jobmanager.is_none() && global.store.is_none();
+    // If the file cannot be read, whoever needs the addresses in it says so.
+    let is_secured = || ClusterFile::read(&global.dir).ok().flatten().is_some_and(|file| file.secured);
+    let local =
+        Some(ClusterFile::security(&global.dir)).filter(|local| is_local && is_secured() && local.ca().exists());
     let saved = saved()?.into_iter().find(|saved| match (&global.jobmanager, &global.store) {
         (None, Some(store)) => overlap(&saved.store, store),
         _ => connect::jobmanager_address(global).is_ok_and(|address| overlap(&saved.jobmanager, &address)),

@@ -6,4 +6,6 @@ if command -v systemd-sysusers > /dev/null; then
 elif ! id weir > /dev/null 2>&1; then
     useradd --system --home-dir /var/lib/weir --shell /usr/sbin/nologin weir
 fi
+# Where this cannot be done now, the unit does it.
+if install -d -o weir -g weir /var/lib/weir; then runuser -u weir -- weir certificates --keep /var/lib/weir/security > /dev/null || true; fi
 if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi

@@ -5,8 +5,8 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
+use weir_net::{Channel, Credentials, Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_types::{Code, Error, Result};
@@ -45,6 +45,7 @@ pub struct Api {
     /// Who is asked first: the one that answered last.
     turn: usize,
     names: Names,
+    credentials: Credentials,
 }
 
 #[derive(Clone, Debug)]
@@ -58,12 +59,17 @@ struct Member {
 impl Api {
     /// A client of the JobManagers at these addresses; nothing is connected before it is used.
     pub fn new(addresses: &[String]) -> Self {
-        Self::among(addresses, Names::default())
+        Self::among(addresses, Names::default(), Credentials::NONE)
     }
 
-    /// The same for JobManagers that know each other by names.
-    pub fn among(addresses: &[String], names: Names) -> Self {
-        Self { members: addresses.iter().map(|address| member(address, &names)).collect(), turn: 0, names }
+    /// The same for JobManagers that know each other by names, and want to know who calls.
+    pub fn among(addresses: &[String], names: Names, credentials: Credentials) -> Self {
+        Self {
+            members: addresses.iter().map(|address| member(address, &names, &credentials)).collect(),
+            turn: 0,
+            names,
+            credentials,
+        }
     }
 
     /// Asks until a JobManager has answered, for `patience` at most. What is asked bears a request id, changes nothing, or
@@ -80,7 +86,7 @@ impl Api {
             let left = deadline.saturating_duration_since(Instant::now());
             let asked = &mut self.members[self.turn];
             if asked.place != self.names.place_of(&asked.address) {
-                *asked = member(&asked.address, &self.names);
+                *asked = member(&asked.address, &self.names, &self.credentials);
             }
             let status = match tokio::time::timeout(left.min(SILENCE_MAX), call(asked.leader.clone())).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
@@ -109,16 +115,16 @@ impl Api {
         let address = address?;
         let known = self.members.iter().position(|known| known.address == address);
         Some(known.unwrap_or_else(|| {
-            self.members.push(member(&address, &self.names));
+            self.members.push(member(&address, &self.names, &self.credentials));
             self.members.len() - 1
         }))
     }
 }
 
-fn member(address: &str, names: &Names) -> Member {
+fn member(address: &str, names: &Names, credentials: &Credentials) -> Member {
     let place = names.place_of(address);
-    let endpoint = Endpoint::from_shared(format!("http://{place}")).expect("an address");
-    let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy();
+    let dial = Dial::new(Whom::JobManagers, &place).expect("an address");
+    let channel = dial.credentials(credentials.clone()).timeout(CONNECT_TIMEOUT).lazy();
     let leader = ClientClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
     Member { address: address.to_owned(), place, leader }
 }

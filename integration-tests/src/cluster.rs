@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
+use weir_net::authority::{Authority, Layout};
+use weir_net::{Credentials, NodeName};
 use weir_service::net::AddressFile;
 
 /// Longer than anything takes on a loaded machine; a test that gets here has failed.
@@ -29,6 +31,8 @@ pub struct Cluster {
     /// Where the programs are.
     binaries: PathBuf,
     processes: BTreeMap<String, Process>,
+    /// If its processes have certificates: what else each of them is told.
+    secured: Option<Vec<String>>,
 }
 
 #[derive(Debug)]
@@ -58,12 +62,23 @@ impl Cluster {
 
     /// The same, with settings of the JobManager, `KEY=VALUE`.
     pub fn start_with(task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        Self::start_from(&binary_path(""), task_managers, slots, settings)
+        Self::of_store(&binary_path(""), secured_if_asked()).complete(task_managers, slots, settings)
     }
 
     /// The same, of the programs in a directory.
     pub fn start_from(binaries: &Path, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        let mut cluster = Self::of_store(binaries);
+        Self::of_store(binaries, None).complete(task_managers, slots, settings)
+    }
+
+    /// The same with TLS between all processes, and with settings of every one of them.
+    pub fn start_secured(binaries: &Path, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        let settings = settings.iter().map(|setting| (*setting).to_owned()).collect();
+        Self::of_store(binaries, Some(settings)).complete(task_managers, slots, &[])
+    }
+
+    /// Adds a JobManager and TaskManagers to a store.
+    fn complete(self, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        let mut cluster = self;
         let mut arguments = vec![
             ("--data-dir", cluster.path("jobmanager")),
             ("--checkpoint-root", cluster.path("checkpoints")),
@@ -86,7 +101,7 @@ impl Cluster {
 
     /// The same, with settings of the JobManagers, `KEY=VALUE`.
     pub fn start_group_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        let mut cluster = Self::of_store(&binary_path(""));
+        let mut cluster = Self::of_store(&binary_path(""), secured_if_asked());
         let addresses: Vec<String> = (0..jobmanagers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         for (number, address) in (1..).zip(&addresses) {
             let mut arguments = cluster.member_arguments(number);
@@ -104,10 +119,10 @@ impl Cluster {
     }
 
     /// A store, and nothing else yet.
-    fn of_store(binaries: &Path) -> Self {
+    fn of_store(binaries: &Path, secured: Option<Vec<String>>) -> Self {
         let dir = tempfile::Builder::new().prefix("weir-test-").tempdir().expect("a temporary directory");
         std::fs::create_dir(dir.path().join("log")).expect("a log directory");
-        let mut cluster = Self { dir, binaries: binaries.to_owned(), processes: BTreeMap::new() };
+        let mut cluster = Self { dir, binaries: binaries.to_owned(), processes: BTreeMap::new(), secured };
         cluster.launch("store", "weir-store", &[("--data-dir", cluster.path("store"))]);
         cluster
     }
@@ -183,6 +198,19 @@ impl Cluster {
         all.extend(["--log-dir".to_owned(), self.path("log")]);
         // Processes of one program must not share their log file.
         all.extend(["--set".to_owned(), format!("log.file={name}.log")]);
+        if let Some(settings) = &self.secured {
+            let node = match binary {
+                "weir-store" => NodeName::Store,
+                "weir-jobmanager" => NodeName::JobManager(
+                    name.rsplit_once('-').map_or(1, |(_, number)| number.parse().expect("a number")),
+                ),
+                _ => NodeName::TaskManager(name.to_owned()),
+            };
+            let layout = self.certificates();
+            Authority::open(&layout).and_then(|authority| authority.issue(&node, &[], 1)).expect("a certificate");
+            let settings = security_settings(&layout, &node).into_iter().chain(settings.iter().cloned());
+            all.extend(settings.flat_map(|setting| ["--set".to_owned(), setting]));
+        }
         let (child, addresses) = self.spawn(name, binary, &all, listen, &[]);
         let process = Process { binary, arguments: all, child, addresses };
         self.processes.insert(name.to_owned(), process);
@@ -292,6 +320,21 @@ impl Cluster {
         self.processes[name].addresses.get("rpc").expect("an API").to_string()
     }
 
+    /// Where a TaskManager listens for others.
+    pub fn exchange_address(&self, name: &str) -> String {
+        self.processes[name].addresses.get("exchange").expect("a TaskManager").to_string()
+    }
+
+    /// Where its CA lies, if it has one.
+    pub fn certificates(&self) -> Layout {
+        Layout(self.dir.path().join("security"))
+    }
+
+    /// Those of a client that trusts that CA, and has no token.
+    pub fn credentials(&self) -> Credentials {
+        Credentials::trusting(&self.certificates().ca()).expect("a secured cluster")
+    }
+
     /// Address of a process's HTTP pages.
     pub fn http_address(&self, name: &str) -> String {
         self.processes[name].addresses.get("http").expect("pages").to_string()
@@ -353,6 +396,7 @@ impl Cluster {
         let mut command = Command::new(self.binaries.join("weir"));
         command.args(arguments).current_dir(self.dir.path());
         command.env("WEIR_JOBMANAGER", self.jobmanagers().join(",")).env("WEIR_STORE", self.address("store"));
+        command.envs(self.secured.as_ref().map(|_| ("WEIR_CA", self.certificates().ca())));
         // Whoever runs the tests may have a configuration file.
         command.env("XDG_CONFIG_HOME", self.dir.path());
         command
@@ -390,6 +434,18 @@ impl Drop for Cluster {
             }
         }
     }
+}
+
+/// With `WEIR_TEST_TLS` set, every test's cluster has certificates.
+fn secured_if_asked() -> Option<Vec<String>> {
+    std::env::var_os("WEIR_TEST_TLS").map(|_| Vec::new())
+}
+
+/// The settings that give a node its files.
+pub(crate) fn security_settings(layout: &Layout, node: &NodeName) -> Vec<String> {
+    let files = [("security.ca", layout.ca_of(node)), ("security.certificate", layout.certificate(node))];
+    let token = layout.admin_token_of(node).map(|token| ("access.admin_token_file", token));
+    files.into_iter().chain(token).map(|(key, path)| format!("{key}={}", path.display())).collect()
 }
 
 /// Settings of a JobManager as its arguments; of several for one key the last counts.

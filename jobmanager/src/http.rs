@@ -85,6 +85,7 @@ async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit
         "slots": slots,
         "slots_free": free,
         "jobs": states,
+        "security_warning": (!status.security_warning.is_empty()).then_some(status.security_warning),
     })))
 }
 

@@ -19,3 +19,4 @@ mod rpc;
 mod schedule;
 mod snapshots;
 mod tables;
+mod turns;

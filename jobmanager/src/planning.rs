@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use weir_connector_control::Names;
 use weir_coordination::leader::Unprepared;
 use weir_coordination::metadata::NewJob;
@@ -25,12 +24,10 @@ use weir_types::{Code, Error, Result};
 use crate::access::Reach;
 use crate::cluster::metadata::{Machine, now};
 use crate::snapshots::roots::Roots;
-use crate::snapshots::storage;
 use crate::snapshots::{fit, restore};
 use crate::tables::sources;
+use crate::turns::Turns;
 
-/// Scripts that are planned at the same time; each takes a thread and memory.
-const AT_ONCE: usize = 2;
 /// Longest script that is planned.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
 /// Characters of a query that its job is called by.
@@ -41,7 +38,7 @@ const STORE_PATIENCE: Duration = Duration::from_secs(5);
 /// Plans scripts, a few at a time.
 #[derive(Clone)]
 pub(crate) struct Planner {
-    at_once: Arc<Semaphore>,
+    turns: Turns,
     /// It knows what is declared for all scripts.
     node: Node<Machine>,
     /// It says how large streams are.
@@ -52,7 +49,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
-        Self { at_once: Arc::new(Semaphore::new(AT_ONCE)), node, store, ahead: Arc::default() }
+        Self { turns: Turns::new(), node, store, ahead: Arc::default() }
     }
 
     /// The log that it knows.
@@ -117,12 +114,7 @@ impl Planner {
             joins,
             sizes,
         };
-        let permit = self.at_once.clone().acquire_owned().await;
-        let mut planned = storage::blocking(move || {
-            let _permit = permit;
-            weir_sql::plan(&sql, &context)
-        })
-        .await?;
+        let mut planned = self.turns.run(&request.owner, move || weir_sql::plan(&sql, &context)).await?;
         if let Some(graph) = planned.graph.as_mut().filter(|_| planned.is_query) {
             // Its client has seen rows that nothing could take back: it never begins anew, and needs no snapshots for that.
             graph.name = title(&weir_sql::without_secrets(&request.sql));

@@ -52,6 +52,9 @@ struct Args {
     /// Run the programs in this directory too, in turn with these, and print ratios to them
     #[arg(long, value_name = "DIR", conflicts_with = "compare")]
     against: Option<PathBuf>,
+    /// Run with TLS between all processes, in turn with runs without, and print ratios to those
+    #[arg(long, conflicts_with_all = ["compare", "against"])]
+    tls: bool,
     /// Print ratios to Flink's figures, a Markdown table
     #[arg(long, value_name = "FILE")]
     flink: Option<PathBuf>,
@@ -85,9 +88,10 @@ async fn measure(args: Args) -> Result<()> {
         let mut runs = Vec::new();
         let mut before: Vec<Measured> = earlier.iter().filter(|run| run.query == *query).cloned().collect();
         for number in 0..=args.runs {
-            for (binaries, runs) in [(args.against.as_ref(), &mut before), (Some(&own), &mut runs)] {
+            let against = args.against.as_ref().or(args.tls.then_some(&own));
+            for (binaries, tls, runs) in [(against, false, &mut before), (Some(&own), args.tls, &mut runs)] {
                 let Some(binaries) = binaries else { continue };
-                match run::run(query, &setting, binaries).await.with_context(|| format!("query {query}"))? {
+                match run::run(query, &setting, binaries, tls).await.with_context(|| format!("query {query}"))? {
                     Outcome::Refused(why) => {
                         println!("| {query} | {why} |");
                         continue 'queries;

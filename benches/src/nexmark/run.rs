@@ -53,12 +53,13 @@ pub(crate) struct Measured {
     pub(crate) store_peak_mib: f64,
 }
 
-/// Runs a query on a fresh cluster of the programs in a directory.
-pub(crate) async fn run(query: &str, setting: &Setting, binaries: &Path) -> Result<Outcome> {
+/// Runs a query on a fresh cluster of the programs in a directory, whose processes speak `tls` or not.
+pub(crate) async fn run(query: &str, setting: &Setting, binaries: &Path, tls: bool) -> Result<Outcome> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
     let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
     let slots = setting.parallelism.div_ceil(setting.task_managers);
-    let cluster = Cluster::start_from(binaries, setting.task_managers, slots, &[]);
+    let start = if tls { Cluster::start_secured } else { Cluster::start_from };
+    let cluster = start(binaries, setting.task_managers, slots, &[]);
     let variables = Variables {
         events: setting.events,
         rate: setting.rate,

@@ -186,6 +186,8 @@ pub(crate) enum Command {
     Token(TokenCommand),
     /// Show who did what, and who was refused
     Audit(AuditArgs),
+    /// Make a CA, and certificates that secure servers which are configured by hand; again, to renew them
+    Certificates(crate::commands::certificates::CertificatesArgs),
     /// Ask servers whether they can do their work, as health checks do; fails unless all can
     Ready {
         /// Their HTTP addresses
@@ -250,6 +252,9 @@ pub(crate) struct StartArgs {
     /// Port of the JobManager's API; the store and the HTTP pages take the following ones. 0: any free ports
     #[arg(long, default_value_t = 6123, value_parser = clap::value_parser!(u16).range(..=65_532))]
     pub port: u16,
+    /// Without certificates and logins: every user of this machine may do everything
+    #[arg(long)]
+    pub unsecured: bool,
     /// Whether the cluster ends with this very process, however that ends.
     #[arg(skip)]
     pub exit_with_parent: bool,

@@ -18,6 +18,9 @@ pub(crate) struct ClusterFile {
     pub jobmanager_http: String,
     /// Address of the stream store.
     pub store: String,
+    /// Whether its processes have certificates; those that earlier releases have started have none.
+    #[serde(default)]
+    pub secured: bool,
     /// All processes, in the order in which they were started.
     pub processes: Vec<Process>,
 }

@@ -5,5 +5,6 @@
 
 pub(crate) mod file;
 pub(crate) mod process;
+pub(crate) mod security;
 pub(crate) mod start;
 pub(crate) mod stop;

@@ -1,9 +1,11 @@
 //! `weir cluster start`: store, JobManager, TaskManagers, until every TaskManager has registered. Of a cluster that runs in part, as
 //! after its disk was full, what has ended is started again where it was.
 
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use weir_net::NodeName;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1::{AddMemberRequest, ClusterStatusReply, ClusterStatusRequest};
 use weir_types::{Code, Error, Result};
@@ -11,6 +13,7 @@ use weir_types::{Code, Error, Result};
 use crate::args::StartArgs;
 use crate::cluster::file::{ClusterFile, Process};
 use crate::cluster::process::{self, Launch, Started};
+use crate::cluster::security::Certificates;
 use crate::cluster::stop;
 use crate::connect;
 
@@ -27,7 +30,13 @@ const JOBMANAGERS_MAX: u32 = 5;
 /// `ALREADY_EXISTS` if all of one runs there, or one is being started; `FAILED_PRECONDITION` if it has more JobManagers than are wanted;
 /// `CANCELLED` if this is interrupted; else what kept a process from starting. Nothing that was started is left running then.
 pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
-    std::fs::create_dir_all(dir.join("log"))
+    // What the ports keep from other users of the machine, they are not to read in a new cluster's files.
+    let mut directories = std::fs::DirBuilder::new();
+    let parents = dir.parent().map_or(Ok(()), std::fs::create_dir_all);
+    parents
+        .and_then(|()| {
+            directories.recursive(true).mode(if args.unsecured { 0o777 } else { 0o700 }).create(dir.join("log"))
+        })
         .map_err(|error| Error::io(format!("could not create {}", dir.join("log").display()), &error))?;
     let dir = dir.canonicalize().map_err(|error| Error::io(format!("could not open {}", dir.display()), &error))?;
     let _alone = ClusterFile::lock(&dir)?;
@@ -38,7 +47,9 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
     }
     let jobmanagers = jobmanagers(&dir, args.jobmanagers)?;
     let deadline = Instant::now() + START_TIMEOUT;
-    let mut cluster = Starting { dir: &dir, args, jobmanagers, deadline, started: Vec::new() };
+    // What has ended of a cluster comes back as the rest is.
+    let certificates = Certificates::open(&dir, left.as_ref().map_or(!args.unsecured, |left| left.secured))?;
+    let mut cluster = Starting { dir: &dir, args, certificates, jobmanagers, deadline, started: Vec::new() };
     let is_new = left.is_none();
     let run = async {
         match left {
@@ -112,6 +123,7 @@ async fn add_member(jobmanagers: &str, id: u64, address: &str, deadline: Instant
 struct Starting<'a> {
     dir: &'a Path,
     args: &'a StartArgs,
+    certificates: Option<Certificates>,
     jobmanagers: u32,
     deadline: Instant,
     started: Vec<(Process, Started)>,
@@ -120,7 +132,7 @@ struct Starting<'a> {
 impl Starting<'_> {
     async fn run(&mut self) -> Result<ClusterFile> {
         let store_arguments = vec!["--data-dir".to_owned(), self.path("store")];
-        let (store, _) = self.launch("store", "weir-store", store_arguments, self.port(1), self.port(3)).await?;
+        let (store, _) = self.launch("store", &NodeName::Store, store_arguments, self.port(1), self.port(3)).await?;
         let (jobmanager, http) = self.launch_jobmanagers(&store).await?;
         let launched = self.started.len();
         for number in 1..=self.args.taskmanagers {
@@ -131,7 +143,8 @@ impl Starting<'_> {
             process.http = started.addresses(self.deadline).await?.get("http")?.to_string();
         }
         let processes = self.started.iter().map(|(process, _)| process.clone()).collect();
-        let file = ClusterFile { jobmanager, jobmanager_http: http, store, processes };
+        let file =
+            ClusterFile { jobmanager, jobmanager_http: http, store, secured: self.certificates.is_some(), processes };
         file.write(self.dir)?;
         self.await_registrations(&file).await?;
         Ok(file)
@@ -151,14 +164,14 @@ impl Starting<'_> {
                 let others = (1..).zip(&jobmanagers).filter(|(other, _)| *other != number);
                 let arguments = self.jobmanager_arguments(number, &file.store, others);
                 let port = jobmanagers.get(number as usize - 1).map_or(0, |address| port_of(address));
-                self.launch(&name, "weir-jobmanager", arguments, port, port_of(&http)).await?;
+                self.launch(&name, &NodeName::JobManager(number.into()), arguments, port, port_of(&http)).await?;
             } else if let Some(number) = name.strip_prefix("tm-").and_then(|number| number.parse().ok()) {
                 self.spawn_task_manager(number, &file.jobmanager)?;
                 let (process, started) = &mut self.started[launched];
                 process.http = started.addresses(self.deadline).await?.get("http")?.to_string();
             } else {
                 let arguments = vec!["--data-dir".to_owned(), self.path("store")];
-                self.launch(&name, "weir-store", arguments, port_of(&file.store), port_of(&http)).await?;
+                self.launch(&name, &NodeName::Store, arguments, port_of(&file.store), port_of(&http)).await?;
             }
             file.processes[index] = self.started[launched].0.clone();
             // Whatever becomes of the others: this one is to be found.
@@ -172,12 +185,13 @@ impl Starting<'_> {
     async fn launch_jobmanagers(&mut self, store: &str) -> Result<(String, String)> {
         let name = jobmanager_name(1);
         let arguments = self.jobmanager_arguments(1, store, std::iter::empty());
-        let (first, pages) = self.launch(&name, "weir-jobmanager", arguments, self.port(0), self.port(2)).await?;
+        let (first, pages) =
+            self.launch(&name, &NodeName::JobManager(1), arguments, self.port(0), self.port(2)).await?;
         let mut addresses = vec![first];
         for number in 2..=self.jobmanagers {
             let name = jobmanager_name(number);
             let arguments = self.jobmanager_arguments(number, store, (1..).zip(&addresses));
-            addresses.push(self.launch(&name, "weir-jobmanager", arguments, 0, 0).await?.0);
+            addresses.push(self.launch(&name, &NodeName::JobManager(number.into()), arguments, 0, 0).await?.0);
         }
         // A group that has run before has no leader until most of it runs again: nobody is added before that.
         let all = addresses.join(",");
@@ -230,7 +244,7 @@ impl Starting<'_> {
     async fn launch(
         &mut self,
         name: &str,
-        binary: &str,
+        node: &NodeName,
         mut arguments: Vec<String>,
         port: u16,
         http_port: u16,
@@ -238,7 +252,7 @@ impl Starting<'_> {
         arguments.extend(["--listen".to_owned(), format!("127.0.0.1:{port}")]);
         arguments.extend(["--http-listen".to_owned(), format!("127.0.0.1:{http_port}")]);
         let launched = self.started.len();
-        self.spawn(name, binary, arguments)?;
+        self.spawn(name, node, arguments)?;
         let (process, started) = &mut self.started[launched];
         let addresses = started.addresses(self.deadline).await.map_err(|error| match port {
             0 => error,
@@ -258,11 +272,19 @@ impl Starting<'_> {
             ("--id", name.clone()),
         ];
         let arguments = jobmanagers.chain(arguments).flat_map(|(flag, value)| [flag.to_owned(), value]).collect();
-        self.spawn(&name, "weir-taskmanager", arguments)
+        self.spawn(&name, &NodeName::TaskManager(name.clone()), arguments)
     }
 
     /// Starts a process. From here on it is one to stop, whatever happens while it comes up.
-    fn spawn(&mut self, name: &str, binary: &str, arguments: Vec<String>) -> Result<()> {
+    fn spawn(&mut self, name: &str, node: &NodeName, mut arguments: Vec<String>) -> Result<()> {
+        let binary = match node {
+            NodeName::Store => "weir-store",
+            NodeName::JobManager(_) => "weir-jobmanager",
+            NodeName::TaskManager(_) => "weir-taskmanager",
+        };
+        if let Some(certificates) = &self.certificates {
+            arguments.extend(certificates.arguments(node)?);
+        }
         let log_dir = self.dir.join("log");
         let exit_with_parent = self.args.exit_with_parent;
         let started = Launch { name, binary, arguments, log_dir: &log_dir, exit_with_parent }.start()?;
@@ -322,9 +344,16 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let _other = ClusterFile::lock(dir.path()).unwrap();
         let [jobmanager, jobmanager_http, store] = ["a:1", "a:2", "a:3"].map(str::to_owned);
-        let file = ClusterFile { jobmanager, jobmanager_http, store, processes: Vec::new() };
+        let file = ClusterFile { jobmanager, jobmanager_http, store, secured: true, processes: Vec::new() };
         file.write(dir.path()).unwrap();
-        let args = StartArgs { jobmanagers: None, taskmanagers: 1, slots: 1, port: 0, exit_with_parent: true };
+        let args = StartArgs {
+            jobmanagers: None,
+            taskmanagers: 1,
+            slots: 1,
+            port: 0,
+            unsecured: false,
+            exit_with_parent: true,
+        };
         assert_eq!(start(dir.path(), &args).await.unwrap_err().code, Code::AlreadyExists);
         assert_eq!(ClusterFile::read(dir.path()).unwrap(), Some(file));
     }

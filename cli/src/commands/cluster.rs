@@ -107,6 +107,9 @@ async fn status(global: &Global) -> Result<()> {
         "Cluster {} (version {}), checkpoints in {}\n\n",
         reply.cluster_id, reply.version, reply.checkpoint_root
     );
+    if !reply.security_warning.is_empty() {
+        text += &format!("This cluster is {}.\n\n", reply.security_warning);
+    }
     if let Some(file) = &local {
         text += &processes_table(file);
         text.push('\n');
@@ -170,5 +173,6 @@ fn status_json(reply: &ClusterStatusReply, local: Option<&ClusterFile>) -> serde
     json!({
         "cluster_id": reply.cluster_id, "version": reply.version, "term": reply.term, "store": reply.store_address,
         "checkpoint_root": reply.checkpoint_root, "task_managers": task_managers, "processes": processes,
+        "security_warning": (!reply.security_warning.is_empty()).then_some(&reply.security_warning),
     })
 }

@@ -1,6 +1,7 @@
 //! One module per command; each asks a server and prints what it says.
 
 mod access;
+pub(crate) mod certificates;
 mod cluster;
 mod group;
 mod jobs;
@@ -28,8 +29,13 @@ use crate::{connect, output, quickstart, sql};
 /// Whatever keeps the command from being done; it becomes the exit code.
 pub(crate) async fn run(args: Args) -> Result<()> {
     let global = &args.global;
+    // These make what the others trust, or ask what needs no trust.
+    if !matches!(args.command, Command::Certificates(_) | Command::Ready { .. } | Command::Completions { .. }) {
+        connect::install(global)?;
+    }
     match args.command {
         Command::Cluster(command) => cluster::run(global, command).await,
+        Command::Certificates(args) => certificates::run(global, &args),
         Command::Sql(args) => sql::run(global, args).await,
         Command::Run(args) => run::run(global, args).await,
         Command::Explain { script, plan } => run::explain(global, &script, &plan).await,

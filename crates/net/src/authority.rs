@@ -1,4 +1,4 @@
-//! A directory with a cluster's CA, the certificates of its nodes, and its admin's first token.
+//! A directory with a cluster's CA and its admin's first token, and in it one for each node, with all that this needs and no more.
 //!
 //! Invariants: what is secret is never readable for others, not for a moment; a file is replaced in one step, and a node's key lies in
 //! the file of its certificate, so that whoever reads them meanwhile gets a pair.
@@ -48,14 +48,54 @@ impl Layout {
         self.0.join("admin.token")
     }
 
-    /// A node's certificate and key.
-    pub fn certificate(&self, node: &NodeName) -> PathBuf {
-        self.0.join(format!("{}.pem", node.to_string().replace('/', "-")))
+    /// What a node is to be given.
+    pub fn directory(&self, node: &NodeName) -> PathBuf {
+        self.0.join(node.to_string().replace('/', "-"))
     }
 
-    /// A node's configuration.
+    /// A node's certificate and key.
+    pub fn certificate(&self, node: &NodeName) -> PathBuf {
+        self.directory(node).join("node.pem")
+    }
+
+    /// Its copy of the CA's certificate.
+    pub fn ca_of(&self, node: &NodeName) -> PathBuf {
+        Self(self.directory(node)).ca()
+    }
+
+    /// Its copy of the admin's token, if it is a JobManager.
+    pub fn admin_token_of(&self, node: &NodeName) -> Option<PathBuf> {
+        matches!(node, NodeName::JobManager(_)).then(|| Self(self.directory(node)).admin_token())
+    }
+
+    /// Its configuration.
     pub fn security(&self, node: &NodeName) -> Security {
-        Security { ca: Some(self.ca()), certificate: Some(self.certificate(node)), ..Security::default() }
+        Security { ca: Some(self.ca_of(node)), certificate: Some(self.certificate(node)), ..Security::default() }
+    }
+
+    /// Replaces a file. It belongs to whom the whole directory belongs: root may renew what the user of the servers reads.
+    fn write(&self, path: &Path, text: &str, mode: u32) -> Result<File> {
+        let temporary = path.with_added_extension("new");
+        let written = || {
+            let _absent = std::fs::remove_file(&temporary);
+            let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+            self.hand_over(&file)?;
+            file.write_all(text.as_bytes())?;
+            std::fs::rename(&temporary, path).map(|()| file)
+        };
+        written().map_err(|error| unwritten(path, &error))
+    }
+
+    fn hand_over(&self, file: &File) -> std::io::Result<()> {
+        let owner = std::fs::metadata(&self.0)?;
+        let _not_root = std::os::unix::fs::fchown(file, Some(owner.uid()), Some(owner.gid()));
+        Ok(())
+    }
+
+    /// Writes one of the files that nothing could make again.
+    fn write_durably(&self, path: &Path, text: &str, mode: u32) -> Result<()> {
+        let synced = self.write(path, text, mode)?.sync_all().and_then(|()| File::open(&self.0)?.sync_all());
+        synced.map_err(|error| unwritten(path, &error))
     }
 }
 
@@ -81,11 +121,11 @@ impl Authority {
         let key = authority_key(layout)?;
         let parameters = authority_parameters(&key);
         if !layout.ca().exists() {
-            write(&layout.ca(), &parameters.self_signed(&key).map_err(failed)?.pem(), PUBLIC)?;
+            layout.write_durably(&layout.ca(), &parameters.self_signed(&key).map_err(failed)?.pem(), PUBLIC)?;
         }
         if !layout.admin_token().exists() {
             let random: [u8; 32] = ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(failed)?.expose();
-            write(&layout.admin_token(), &format!("{}\n", hex(&random)), SECRET)?;
+            layout.write_durably(&layout.admin_token(), &format!("{}\n", hex(&random)), SECRET)?;
         }
         Ok(Self { layout: layout.clone(), issuer: Issuer::new(parameters, key), _alone: alone })
     }
@@ -118,7 +158,30 @@ impl Authority {
         hold_until(&mut parameters, end);
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(failed)?;
-        write(&self.layout.certificate(node), &(certificate.pem() + &key.serialize_pem()), SECRET)
+
+        let (layout, directory) = (&self.layout, self.layout.directory(node));
+        if !directory.exists() {
+            let made = std::fs::create_dir(&directory).and_then(|()| layout.hand_over(&File::open(&directory)?));
+            made.map_err(|error| unwritten(&directory, &error))?;
+        }
+        layout.write(&layout.ca_of(node), &read(&layout.ca())?, PUBLIC)?;
+        if let Some(copy) = layout.admin_token_of(node) {
+            layout.write(&copy, &read(&layout.admin_token())?, SECRET)?;
+        }
+        layout.write(&layout.certificate(node), &(certificate.pem() + &key.serialize_pem()), SECRET).map(drop)
+    }
+
+    /// Makes a node's files durable, for one that does not get new ones whenever it starts.
+    ///
+    /// # Errors
+    /// `IO`.
+    pub fn sync(&self, node: &NodeName) -> Result<()> {
+        let layout = &self.layout;
+        let always = [layout.ca_of(node), layout.certificate(node), layout.directory(node), layout.0.clone()];
+        let sync = |path: PathBuf| {
+            File::open(&path).and_then(|file| file.sync_all()).map_err(|error| unwritten(&path, &error))
+        };
+        layout.admin_token_of(node).into_iter().chain(always).try_for_each(sync)
     }
 }
 
@@ -141,7 +204,7 @@ fn authority_key(layout: &Layout) -> Result<KeyPair> {
         }
         Err(_) => {
             let key = KeyPair::generate().map_err(failed)?;
-            write(&path, &key.serialize_pem(), SECRET).map(|()| key)
+            layout.write_durably(&path, &key.serialize_pem(), SECRET).map(|()| key)
         }
     }
 }
@@ -163,21 +226,12 @@ fn hold_until(parameters: &mut CertificateParams, end: SystemTime) {
     parameters.not_after = end.into();
 }
 
-/// Replaces a file, which belongs to whom the directory belongs: root renews what the user of the servers reads.
-fn write(path: &Path, text: &str, mode: u32) -> Result<()> {
-    let temporary = path.with_added_extension("new");
-    let directory = path.parent().unwrap_or(Path::new("."));
-    let written = || {
-        let _absent = std::fs::remove_file(&temporary);
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        let owner = std::fs::metadata(directory)?;
-        let _not_root = std::os::unix::fs::fchown(&file, Some(owner.uid()), Some(owner.gid()));
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&temporary, path)?;
-        File::open(directory)?.sync_all()
-    };
-    written().map_err(|error| Error::io(format!("could not write {}", path.display()), &error))
+fn read(path: &Path) -> Result<String> {
+    std::fs::read_to_string(path).map_err(|error| Error::io(format!("could not read {}", path.display()), &error))
+}
+
+fn unwritten(path: &Path, error: &std::io::Error) -> Error {
+    Error::io(format!("could not write {}", path.display()), error)
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -1,14 +1,15 @@
 //! Serving HTTP/1.1, within bounds.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use futures::StreamExt;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
@@ -16,6 +17,7 @@ use tower::ServiceExt;
 use crate::connection::Connection;
 use crate::grpc::HEADER_BYTES_MAX;
 use crate::listener::Listener;
+use crate::rates::{Rates, TOO_MANY_CALLS};
 use crate::tls::Protocol;
 
 /// How long the head of a request may take, and a connection wait for its next one.
@@ -24,14 +26,14 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Serves `routes`, whose requests bear a [`Peer`](crate::Peer), until `shutdown` is cancelled and open requests are answered.
 /// Dropping this cuts them off.
 pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationToken) {
-    let mut open = JoinSet::new();
+    let (mut open, rates) = (JoinSet::new(), Rates::of_calls());
     let mut connections = Box::pin(listener.connections(Protocol::Http));
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = open.join_next() => {}
             Some(connection) = connections.next() => {
-                open.spawn(converse(connection, routes.clone(), shutdown.clone()));
+                open.spawn(converse(connection, routes.clone(), rates.clone(), shutdown.clone()));
             }
         }
     }
@@ -39,17 +41,25 @@ pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationTok
     while open.join_next().await.is_some() {}
 }
 
-async fn converse(connection: Connection, routes: Router, shutdown: CancellationToken) {
+async fn converse(connection: Connection, routes: Router, rates: Rates, shutdown: CancellationToken) {
     let peer = connection.peer.clone();
-    let routes = routes.map_request(move |mut request: Request<Incoming>| {
+    let routes = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
-        request
+        let answer = rates.admit(&peer, Instant::now()).then(|| routes.clone().oneshot(request));
+        async move {
+            match answer {
+                Some(answer) => answer.await,
+                None => {
+                    Ok((StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "1")], TOO_MANY_CALLS).into_response())
+                }
+            }
+        }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEADER_BYTES_MAX as usize)
-        .serve_connection(TokioIo::new(connection), TowerToHyperService::new(routes));
+        .serve_connection(TokioIo::new(connection), routes);
     tokio::pin!(served);
     if shutdown.run_until_cancelled(&mut served).await.is_none() {
         served.as_mut().graceful_shutdown();

@@ -9,6 +9,7 @@ pub mod authority;
 pub mod grpc;
 pub mod http;
 
+mod budget;
 mod connection;
 mod dial;
 mod holder;
@@ -16,9 +17,11 @@ mod listener;
 mod name;
 mod peer;
 mod places;
+mod rates;
 mod security;
 mod tls;
 
+pub use budget::Budgeted;
 pub use connection::Connection;
 pub use dial::{Channel, Credentials, Dial, connect_plain};
 pub use listener::Listener;

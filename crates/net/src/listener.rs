@@ -21,6 +21,7 @@ use crate::holder;
 use crate::name::NodeName;
 use crate::peer::Peer;
 use crate::places::Places;
+use crate::rates::Rates;
 use crate::security::Secured;
 use crate::tls::Protocol;
 
@@ -32,6 +33,9 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECTIONS_MAX: usize = 16_384;
 /// Of those, from one address or one user of this machine.
 const ORIGIN_CONNECTIONS_MAX: usize = 1024;
+/// New ones a second from there, and at once after a pause: each may cost a handshake.
+const CONNECTIONS_PER_SECOND: u32 = 500;
+const CONNECTIONS_BURST: u32 = 4096;
 /// The first byte of TLS, which is that of no HTTP.
 const HANDSHAKE: u8 = 22;
 
@@ -92,7 +96,8 @@ impl Listener {
         // Where nodes cannot be told from others, a machine with many slots must not be taken for a flood.
         let origin_max = if secured.is_some() { ORIGIN_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
         let places = Places::new(CONNECTIONS_MAX, origin_max);
-        let door = Arc::new(Door { secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
+        let rates = Rates::new(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST);
+        let door = Arc::new(Door { rates, secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
         futures::stream::unfold((socket, door, JoinSet::new()), |(socket, door, mut greetings)| async move {
             loop {
                 tokio::select! {
@@ -117,6 +122,7 @@ struct Door {
     protocol: Protocol,
     greeting_timeout: Duration,
     places: Places,
+    rates: Rates,
     refusals: AtomicU64,
 }
 
@@ -150,7 +156,8 @@ impl Door {
         }
         let place = match peer.is_local_admin() {
             true => None,
-            false => Some(self.places.take(&peer).ok_or(ErrorKind::QuotaExceeded)?),
+            false if !self.rates.admit(&peer, Instant::now().into_std()) => return Err(ErrorKind::QuotaExceeded.into()),
+            false => Some(self.places.take(&peer, 1).ok_or(ErrorKind::QuotaExceeded)?),
         };
         let mut first = [0];
         let config = match &self.secured {
@@ -228,12 +235,13 @@ mod tests {
     #[tokio::test]
     async fn connections_send_small_messages_at_once_and_are_closed_beyond_the_limit() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (places, refusals) = (Places::new(1, 1), AtomicU64::new(0));
+        let (places, rates, refusals) = (Places::new(1, 1), Rates::new(1, 1), AtomicU64::new(0));
         let door = Door {
             secured: None,
             protocol: Protocol::Http,
             greeting_timeout: Duration::from_hours(1),
             places,
+            rates,
             refusals,
         };
         let door = Arc::new(door);

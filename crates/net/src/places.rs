@@ -1,4 +1,4 @@
-//! How many connections a listener holds of those who have not proved to be nodes or local admins.
+//! Places for what clients make a server hold: connections, or bytes of requests.
 //!
 //! Invariant: one origin cannot take all places, so that it keeps out nobody but itself.
 
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::peer::Peer;
 
-/// The places of a listener; clones share them.
+/// So many in all, and of one origin; clones share them.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
     total_max: usize,
@@ -24,18 +24,26 @@ struct Taken {
     by_origin: HashMap<Origin, usize>,
 }
 
+/// Where clients are counted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Origin {
+pub(crate) enum Origin {
     /// A user of this machine, who has all addresses of loopback to choose from.
     Local(Option<u32>),
     Remote(IpAddr),
 }
 
-/// A place, until it is dropped.
+impl Origin {
+    pub(crate) fn of(peer: &Peer) -> Self {
+        if peer.is_loopback() { Self::Local(peer.os_user) } else { Self::Remote(peer.address.ip()) }
+    }
+}
+
+/// Some places, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     origin: Origin,
-    taken: Arc<Mutex<Taken>>,
+    count: usize,
+    places: Places,
 }
 
 impl Places {
@@ -43,25 +51,35 @@ impl Places {
         Self { total_max, origin_max, taken: Arc::default() }
     }
 
-    /// A place for a connection of this peer, if it may have another.
-    pub(crate) fn take(&self, peer: &Peer) -> Option<Place> {
-        let origin = if peer.is_loopback() { Origin::Local(peer.os_user) } else { Origin::Remote(peer.address.ip()) };
-        let mut taken = self.taken.lock();
-        if taken.total >= self.total_max || taken.by_origin.get(&origin).is_some_and(|held| *held >= self.origin_max) {
-            return None;
+    /// So many places for this peer, if it may have them.
+    pub(crate) fn take(&self, peer: &Peer, count: usize) -> Option<Place> {
+        let mut place = Place { origin: Origin::of(peer), count: 0, places: self.clone() };
+        place.grow(count).then_some(place)
+    }
+}
+
+impl Place {
+    /// Takes more, if its origin may have them.
+    pub(crate) fn grow(&mut self, more: usize) -> bool {
+        let Places { total_max, origin_max, taken } = &self.places;
+        let mut taken = taken.lock();
+        let held = taken.by_origin.get(&self.origin).copied().unwrap_or(0) + more;
+        let has_room = taken.total + more <= *total_max && held <= *origin_max;
+        if has_room {
+            taken.total += more;
+            taken.by_origin.insert(self.origin, held);
+            self.count += more;
         }
-        taken.total += 1;
-        *taken.by_origin.entry(origin).or_default() += 1;
-        Some(Place { origin, taken: self.taken.clone() })
+        has_room
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.taken.lock();
-        taken.total -= 1;
+        let mut taken = self.places.taken.lock();
+        taken.total -= self.count;
         match taken.by_origin.get_mut(&self.origin) {
-            Some(held) if *held > 1 => *held -= 1,
+            Some(held) if *held > self.count => *held -= self.count,
             _ => _ = taken.by_origin.remove(&self.origin),
         }
     }
@@ -75,7 +93,7 @@ mod tests {
     fn an_origin_that_has_all_it_may_keeps_out_nobody_else() {
         let places = Places::new(4, 2);
         let take = |address: &str, os_user| {
-            places.take(&Peer { address: address.parse().unwrap(), secured: true, tls: false, node: None, os_user })
+            places.take(&Peer { address: address.parse().unwrap(), secured: true, tls: false, node: None, os_user }, 1)
         };
         let mut held = vec![take("127.0.0.1:1", Some(7)).unwrap(), take("127.0.0.2:1", Some(7)).unwrap()];
         assert!(take("127.0.0.3:1", Some(7)).is_none());

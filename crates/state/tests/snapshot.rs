@@ -370,6 +370,29 @@ fn an_empty_table_writes_nothing() {
 }
 
 #[test]
+fn a_large_manifest_reads_back_piece_by_piece_and_damage_in_it_is_found() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = LocalDirectory::new(directory.path());
+    let operator = write(&store, &sample(3), 1).remove(0);
+    let written = Manifest { query: Some("SELECT '{ \"\\\n é'".to_owned()), ..manifest(vec![operator; 2000], "n") };
+    publish_manifest(&store, &written).unwrap();
+    let path = directory.path().join(MANIFEST);
+    let text = fs::read_to_string(&path).unwrap();
+    assert!(text.len() > 1 << 19);
+    assert_eq!(read_manifest(&store).unwrap(), written);
+    let code = |text: &str| {
+        fs::write(&path, text).unwrap();
+        read_manifest(&store).unwrap_err().code
+    };
+    assert_eq!(code(&text.replace("SELECT", "SELECt")), Code::Corrupt);
+    assert_eq!(code(&text[..text.len() - 100]), Code::Corrupt);
+    assert_eq!(code(&text.replace("\"weir_snapshot\": 1", "\"weir_snapshot\": 2")), Code::Unsupported);
+    fs::write(&path, "").unwrap();
+    fs::File::options().write(true).open(&path).unwrap().set_len(1 << 30).unwrap();
+    assert_eq!(read_manifest(&store).unwrap_err().detail.unwrap(), "it is no JSON object around a content");
+}
+
+#[test]
 fn the_manifest_goes_to_whoever_is_first() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| LocalDirectory::new(directory.path().join(name));

@@ -2,6 +2,8 @@
 //! network, built from the workspace's own binaries. Hosts are killed, frozen and cut off from each other ([`network`]); their
 //! disks are filled up and slow ([`disks`]).
 //!
+//! All of them speak TLS; each server sees its own certificate only, and clients have the admin's token.
+//!
 //! Names are addresses, as a host that starts again may get another number. Commands of the CLI run on a host of their own,
 //! `client`, as nothing outside of the network knows the names.
 
@@ -26,9 +28,11 @@ use testcontainers::bollard::query_parameters::{
 use testcontainers::core::{ExecCommand, Mount};
 use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerAsync, GenericImage, ImageExt};
+use weir_net::authority::{Authority, Layout};
+use weir_net::{Credentials, NodeName};
 
 use crate::api::{Api, Names};
-use crate::cluster::{DEADLINE, Ran};
+use crate::cluster::{DEADLINE, Ran, security_settings};
 use disks::Disk;
 pub use image::unavailable;
 
@@ -42,11 +46,15 @@ const TASK_MANAGER_HTTP: u16 = 7501;
 /// Where hosts that share snapshots find them, and the client the tests' files.
 const SNAPSHOTS: &str = "/var/lib/weir/snapshots";
 const FILES: &str = "/files";
+/// Where they find certificates.
+const SECURITY: &str = "/security";
 /// Where hosts keep their own data.
 const JOBMANAGER_DATA: &str = "/var/lib/weir/jobmanager";
 const STORE_DATA: &str = "/var/lib/weir/store";
 /// The disk that JobManagers and TaskManagers share.
 const SNAPSHOTS_DISK: &str = "snapshots";
+/// Who runs the processes in the image.
+const IMAGE_USER: u32 = 10_001;
 /// The host that commands run on.
 const CLIENT: &str = "client";
 /// Lines of each host's log that a failing test prints.
@@ -117,7 +125,7 @@ impl Hosts {
         let listen = format!("0.0.0.0:{STORE_PORT}");
         let http = format!("0.0.0.0:{STORE_HTTP}");
         let command = ["weir-store", "--data-dir", STORE_DATA, "--listen", &listen, "--http-listen", &http];
-        self.launch("store", &command, &[], Some(STORE_HTTP)).await;
+        self.launch("store", Some(NodeName::Store), &command, &[], Some(STORE_HTTP)).await;
     }
 
     async fn start_jobmanager(&mut self, name: &str, number: u32, settings: &[&str]) {
@@ -138,7 +146,14 @@ impl Hosts {
         }
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
         let snapshots = self.snapshots();
-        self.launch(name, &command, &[(&snapshots, SNAPSHOTS)], Some(JOBMANAGER_HTTP)).await;
+        self.launch(
+            name,
+            Some(NodeName::JobManager(number.into())),
+            &command,
+            &[(&snapshots, SNAPSHOTS)],
+            Some(JOBMANAGER_HTTP),
+        )
+        .await;
     }
 
     async fn start_task_manager(&mut self, name: &str, slots: u32) {
@@ -154,7 +169,14 @@ impl Hosts {
         flag("--set", format!("exchange.advertised_address={}:{TASK_MANAGER_PORT}", self.host(name)));
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
         let snapshots = self.snapshots();
-        self.launch(name, &command, &[(&snapshots, SNAPSHOTS)], Some(TASK_MANAGER_HTTP)).await;
+        self.launch(
+            name,
+            Some(NodeName::TaskManager(name.to_owned())),
+            &command,
+            &[(&snapshots, SNAPSHOTS)],
+            Some(TASK_MANAGER_HTTP),
+        )
+        .await;
     }
 
     async fn start_client(&mut self) {
@@ -162,28 +184,48 @@ impl Hosts {
         // A host needs a process; an idle store that nobody knows is a small one.
         let command =
             ["weir-store", "--data-dir", "/tmp/idle", "--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
-        self.launch(CLIENT, &command, &[(&snapshots, SNAPSHOTS), (&files, FILES)], None).await;
+        self.launch(CLIENT, None, &command, &[(&snapshots, SNAPSHOTS), (&files, FILES)], None).await;
     }
 
     /// Runs `weir` with these arguments as the process of a host of its own, which may be killed like any other.
     pub async fn add_program(&mut self, name: &str, arguments: &[&str]) {
         let command: Vec<&str> = std::iter::once("weir").chain(arguments.iter().copied()).collect();
         let files = self.dir.path().join("files");
-        self.launch(name, &command, &[(&files, FILES)], None).await;
+        self.launch(name, None, &command, &[(&files, FILES)], None).await;
     }
 
-    async fn launch(&mut self, name: &str, command: &[&str], mounts: &[(&Path, &str)], http: Option<u16>) {
+    async fn launch(
+        &mut self,
+        name: &str,
+        node: Option<NodeName>,
+        command: &[&str],
+        mounts: &[(&Path, &str)],
+        http: Option<u16>,
+    ) {
         let jobmanagers: Vec<String> =
             self.jobmanagers.iter().map(|name| format!("{}:{JOBMANAGER_PORT}", self.host(name))).collect();
+        let inside = Layout(SECURITY.into());
+        let settings =
+            node.iter().flat_map(|node| security_settings(&inside, node)).map(|setting| format!("--set={setting}"));
         let mut request = self
             .image
             .clone()
-            .with_cmd(command.iter().copied())
+            .with_cmd(command.iter().map(|word| (*word).to_owned()).chain(settings))
             .with_container_name(self.host(name))
             .with_network(&self.name)
             .with_env_var("WEIR_JOBMANAGER", jobmanagers.join(","))
             .with_env_var("WEIR_STORE", format!("{}:{STORE_PORT}", self.host("store")))
             .with_startup_timeout(DEADLINE);
+        let (from, to) = match &node {
+            Some(node) => (self.issue(node), inside.directory(node)),
+            None => {
+                request = request
+                    .with_env_var("WEIR_CA", inside.ca().display().to_string())
+                    .with_env_var("WEIR_TOKEN", self.token());
+                (self.certificates().ca(), inside.ca())
+            }
+        };
+        request = request.with_mount(Mount::bind_mount(from.display().to_string(), to.display().to_string()));
         let data = if name == "store" { STORE_DATA } else { JOBMANAGER_DATA };
         let disk = self.disks.get(name).map(|disk| (disk.path(), data));
         for (from, to) in mounts.iter().copied().chain(disk) {
@@ -197,6 +239,34 @@ impl Hosts {
         self.locate(name).await;
     }
 
+    fn certificates(&self) -> Layout {
+        Layout(self.dir.path().join("security"))
+    }
+
+    /// Makes a node's files; their directory.
+    fn issue(&self, node: &NodeName) -> PathBuf {
+        let layout = self.certificates();
+        Authority::open(&layout).and_then(|authority| authority.issue(node, &[], 7)).expect("a certificate");
+        for secret in layout.admin_token_of(node).into_iter().chain([layout.certificate(node)]) {
+            // Another user owns the processes. Who may not give files away lets everybody read them.
+            if std::os::unix::fs::chown(&secret, Some(IMAGE_USER), None).is_err() {
+                std::fs::set_permissions(secret, Permissions::from_mode(0o644)).expect("one's own file");
+            }
+        }
+        layout.directory(node)
+    }
+
+    fn token(&self) -> String {
+        std::fs::read_to_string(self.certificates().admin_token()).expect("the admin's token").trim().to_owned()
+    }
+
+    /// The admin's, for clients in this process.
+    pub fn credentials(&self) -> Credentials {
+        Credentials::trusting(&self.certificates().ca())
+            .and_then(|trusting| trusting.with_token(&self.token()))
+            .expect("a CA")
+    }
+
     /// Lets clients in this process find a JobManager.
     async fn locate(&self, name: &str) {
         if self.jobmanagers.iter().any(|jobmanager| jobmanager == name) {
@@ -208,7 +278,7 @@ impl Hosts {
     /// A client of the JobManagers, in this process.
     pub fn api(&self) -> Api {
         let addresses = self.jobmanagers.iter().map(|name| format!("{}:{JOBMANAGER_PORT}", self.host(name)));
-        Api::among(&addresses.collect::<Vec<_>>(), self.names.clone())
+        Api::among(&addresses.collect::<Vec<_>>(), self.names.clone(), self.credentials())
     }
 
     /// The name under which Docker and the other hosts know a host.

@@ -69,7 +69,7 @@ impl Work {
 
 /// A client of the store.
 pub(crate) async fn store(hosts: &Hosts) -> StoreClient {
-    StoreClient::connect(&hosts.store_address().await).expect("an address")
+    StoreClient::connect_as(&hosts.store_address().await, hosts.credentials()).expect("an address")
 }
 
 /// Waits until a checkpoint of the job covers all of its input up to `ends`.

@@ -9,3 +9,4 @@ mod released;
 mod results;
 mod snapshots;
 mod support;
+mod tls;

@@ -41,7 +41,7 @@ impl Leader {
             store_address: self.config.store_address.clone(),
             checkpoint_root: self.checkpoint_root.clone(),
             task_managers: self.sessions.iter().map(task_manager).collect(),
-            security_warning: String::new(),
+            security_warning: self.config.security.warning(crate::daemon::UNSECURED).unwrap_or_default(),
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 use weir_access::Guarded;
-use weir_net::{Listener, Whom, grpc};
+use weir_net::{Budgeted, Listener, Whom, grpc};
 use weir_proto::nodes::only;
 use weir_proto::pb::client::v1::client_server::ClientServer;
 use weir_proto::pb::control::v1::coordinator_server::CoordinatorServer;
@@ -30,6 +30,10 @@ use statements::Statements;
 
 /// Largest frame in either direction. What TaskManagers say and hear may be larger: it travels in parts.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
+/// Largest request of a client: a script, with all that its session has declared.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// Of all requests that are being received.
+const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// How long open calls may take after shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a silent connection is tried: a machine that is switched off, or a network that is left, says nothing, and a query whose client
@@ -62,8 +66,9 @@ pub(crate) async fn serve(
         shutdown: shutdown.clone(),
     };
     let clients = ClientServer::new(clients)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_decoding_message_size(REQUEST_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
+    let clients = Budgeted::new(clients, REQUESTS_BYTES_MAX);
     let task_managers = CoordinatorServer::new(coordinator::Service::new(handle, shutdown.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);

@@ -72,7 +72,8 @@ pub fn from_status(status: &Status) -> Error {
         return error.clone();
     }
     let code = match status.code() {
-        GrpcCode::InvalidArgument => Code::InvalidArgument,
+        // Tonic says the latter of a message that is too large.
+        GrpcCode::InvalidArgument | GrpcCode::OutOfRange => Code::InvalidArgument,
         GrpcCode::NotFound => Code::NotFound,
         GrpcCode::AlreadyExists => Code::AlreadyExists,
         GrpcCode::FailedPrecondition => Code::FailedPrecondition,

@@ -1,7 +1,8 @@
-//! What neither rustc nor clippy checks: file headers and sizes, leftovers, who may depend on whom, that the pages that list
+//! What neither rustc nor clippy checks: file headers and sizes, leftovers, who may depend on whom and who may use the network, that the pages that list
 //! error codes and metrics list all of them, that what pages name exists, and that a test ends a process at every fail point.
 
 mod crates;
+mod network;
 mod paths;
 
 use std::collections::BTreeSet;
@@ -51,6 +52,7 @@ pub(crate) fn check() -> Result<()> {
         }
     }
     crates::check(&sources, &links, &mut problems)?;
+    problems.extend(sources.iter().filter_map(network::beside));
     paths::check(&files, &pages, &sources, &mut problems);
     let codes = std::fs::read_to_string(run::root().join("crates/types/src/error.rs"))?;
     listed("docs/errors.md", error_codes(&codes), &mut problems)?;

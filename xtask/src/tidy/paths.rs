@@ -55,6 +55,10 @@ impl<'a> Project<'a> {
         let words = code.split(|c: char| !(c.is_ascii_alphanumeric() || "/._-@*$~:<>".contains(c)));
         words.map(|word| word.trim_end_matches(['.', ':', '/'])).filter(|word| {
             let Some((first, _)) = word.split_once('/') else { return false };
+            // Its arguments are names of nodes, which begin as folders do.
+            if code.starts_with("weir certificates ") {
+                return false;
+            }
             let is_ours = self.present.contains(first) || word.ends_with(".rs");
             // Of a pattern, and of a NAME that stands for any, the folder in front of it.
             let stands_for_any = |part: &&str| part.contains('*') || part.chars().all(|c| c.is_ascii_uppercase());

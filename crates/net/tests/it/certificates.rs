@@ -69,8 +69,7 @@ async fn a_ca_is_replaced_under_a_server_and_its_connections_go_on() {
         server.dial(Whom::STORE, old_client.clone()).await.unwrap();
         assert!(server.dial(Whom::STORE, new.client()).await.is_err());
     }
-    std::fs::rename(old.layout.ca(), old.layout.0.join("old.pem")).unwrap();
-    std::fs::copy(new.layout.ca(), old.layout.ca()).unwrap();
+    std::fs::copy(new.layout.ca(), files.ca.unwrap()).unwrap();
     assert_eq!(server.sees(new.node("jobmanager/3").credentials()).await.0.node, Some(NodeName::JobManager(3)));
     assert!(server.dial(Whom::STORE, old_client).await.is_err());
     assert_eq!(server.call(&early).await.0.node, Some(NodeName::JobManager(1)));

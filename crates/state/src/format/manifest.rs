@@ -5,6 +5,8 @@
 //! answer got lost recognises its own. Deleting goes manifest, files, directory: an interrupted deletion leaves nothing that
 //! could pass for a snapshot, and can be repeated.
 
+use std::io::BufReader;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_types::ids::{BarrierId, ClusterId, JobId, Nonce, OperatorUid, Parallelism, SnapshotId};
@@ -13,7 +15,8 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use crate::format::file::EXTENSION;
-use crate::snapshot::store::{Created, SnapshotStore};
+use crate::format::outline::{CHUNK_BYTES, CONTENT_BYTES_MAX, Outline, Reader};
+use crate::snapshot::store::{Created, SnapshotStore, StoredFile};
 use crate::snapshot::verify::verify;
 
 /// Name of the manifest in a snapshot's directory.
@@ -24,6 +27,8 @@ pub const FORMAT_VERSION: u32 = 1;
 pub const ABORT_MARKER_BYTES_MAX: u64 = 512;
 /// Largest manifest that is read.
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
+/// Largest one that is read whole, into a tree that takes many times its size.
+const WHOLE_BYTES_MAX: u64 = 256 << 10;
 
 /// What a snapshot consists of. Paths are relative to its directory, which may be copied or moved as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,7 +236,16 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
     let failed =
         |error: serde_json::Error| Error::internal("could not encode a manifest").with_detail(error.to_string());
     let content = serde_json::to_value(content).map_err(failed)?;
-    let crc = crc32c::crc32c(&serde_json::to_vec(&content).map_err(failed)?);
+    let compact = serde_json::to_vec(&content).map_err(failed)?;
+    if compact.len() as u64 > CONTENT_BYTES_MAX {
+        return Err(Error::new(Code::ResourceExhausted, "the snapshot's manifest would be too large to be read again")
+            .with_detail(format!(
+                "it has {} bytes without white space, and may have {CONTENT_BYTES_MAX}",
+                compact.len()
+            ))
+            .with_hint("Run the job at a lower parallelism, or split it."));
+    }
+    let crc = crc32c::crc32c(&compact);
     let file = serde_json::json!({
         "weir_snapshot": FORMAT_VERSION,
         "crc32c": format!("{crc:08x}"),
@@ -257,28 +271,54 @@ fn read_content(store: &dyn SnapshotStore) -> Result<Content> {
     if len == 0 {
         return Ok(Content::Aborted(None));
     }
-    let bytes = stored.read(0, len as usize)?;
-    let mut file: Value = serde_json::from_slice(&bytes).map_err(|error| damaged(&place, error.to_string()))?;
-    let version = file.get("weir_snapshot").and_then(Value::as_u64);
-    match version {
+    if len > WHOLE_BYTES_MAX {
+        return read_large(stored.as_ref(), len, &place);
+    }
+    let unreadable = |error: serde_json::Error| damaged(&place, error.to_string());
+    let mut file: Value = serde_json::from_slice(&stored.read(0, len as usize)?).map_err(unreadable)?;
+    let content = file.get_mut("content").map(Value::take).unwrap_or_default();
+    check_envelope(&file, crc32c::crc32c(&serde_json::to_vec(&content).map_err(unreadable)?), &place)?;
+    serde_json::from_value(content).map_err(unreadable)
+}
+
+/// Reads a manifest twice, piece by piece: for its bounds and its checksum, then for what it says.
+fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
+    #[derive(Deserialize)]
+    struct Envelope {
+        content: Content,
+    }
+
+    let mut outline = Outline::default();
+    for at in (0..len).step_by(CHUNK_BYTES) {
+        let chunk = file.read(at, (len - at).min(CHUNK_BYTES as u64) as usize)?;
+        outline.take(&chunk).map_err(|why| damaged(place, why))?;
+    }
+    let unreadable = |error: serde_json::Error| match error.is_io() {
+        true => Error::io(format!("could not read {place}"), &error.into()),
+        false => damaged(place, error.to_string()),
+    };
+    check_envelope(&serde_json::from_slice(&outline.envelope).map_err(unreadable)?, outline.crc, place)?;
+    let reader = BufReader::with_capacity(CHUNK_BYTES, Reader { file, at: 0, len });
+    serde_json::from_reader(reader).map(|Envelope { content }| content).map_err(unreadable)
+}
+
+/// Checks the version of a manifest, and that its content has the checksum `crc`.
+fn check_envelope(file: &Value, crc: u32, place: &str) -> Result<()> {
+    match file.get("weir_snapshot").and_then(Value::as_u64) {
         Some(version) if version == u64::from(FORMAT_VERSION) => {}
         Some(version) => {
             return Err(Error::new(Code::Unsupported, format!("{place} has format version {version}"))
                 .with_hint(format!("This version of Weir reads format version {FORMAT_VERSION}.")));
         }
-        None => return Err(damaged(&place, "it has no format version".to_owned())),
+        None => return Err(damaged(place, "it has no format version".to_owned())),
     }
-    let content = file.get_mut("content").map(Value::take).unwrap_or_default();
-    let compact = serde_json::to_vec(&content).map_err(|error| damaged(&place, error.to_string()))?;
-    let crc = format!("{:08x}", crc32c::crc32c(&compact));
+    let crc = format!("{crc:08x}");
     match file.get("crc32c").and_then(Value::as_str) {
-        Some(expected) if expected == crc => {}
+        Some(expected) if expected == crc => Ok(()),
         expected => {
-            let expected = expected.unwrap_or("none");
-            return Err(damaged(&place, format!("its content has checksum {crc}, it says {expected}")));
+            Err(damaged(place, format!("its content has checksum {crc}, it says {}", expected.unwrap_or("none"))))
         }
     }
-    serde_json::from_value(content).map_err(|error| damaged(&place, error.to_string()))
 }
 
 fn damaged(place: &str, detail: String) -> Error {

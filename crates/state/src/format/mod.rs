@@ -5,6 +5,7 @@ pub(crate) mod block;
 pub mod columns;
 pub mod file;
 pub mod manifest;
+mod outline;
 pub mod reader;
 pub mod schema;
 pub(crate) mod writer;

@@ -1,5 +1,6 @@
 //! `weir cluster` and `weir quickstart`, as a new user starts them.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -56,6 +57,35 @@ fn a_local_cluster_starts_is_described_and_leaves_nothing_running() {
     for process in &processes {
         assert!(!is_running(process["pid"].as_u64().expect("a pid")), "{process} still runs");
     }
+}
+
+#[test]
+fn a_local_cluster_is_secured_unless_told_otherwise_and_its_owner_needs_no_token() {
+    let parent = tempfile::tempdir().expect("a temporary directory");
+    let dir = parent.path().join("cluster");
+    let mode = |name: &str| dir.join(name).metadata().expect("a file").permissions().mode() & 0o777;
+    // Whether it is secured; asked as an earlier client does, which knows an address and nothing else.
+    let start = |flags: &[&str]| {
+        let started = stdout(&weir(&dir, &[&["--json", "cluster", "start", "--port", "0", "-t", "1"], flags].concat()));
+        let started: Value = serde_json::from_str(&started).expect("JSON");
+        let status = weir(
+            parent.path(),
+            &["--json", "-m", started["jobmanager"].as_str().expect("an address"), "cluster", "status"],
+        );
+        stdout(&weir(&dir, &["cluster", "stop"]));
+        let status: Value = serde_json::from_str(&stdout(&status)).expect("JSON");
+        (status["security_warning"].is_null(), status["cluster_id"].clone())
+    };
+    let (is_secured, id) = start(&[]);
+    assert!(is_secured);
+    assert_eq!(
+        [".", "security/ca.key", "security/admin.token", "security/store/node.pem"].map(mode),
+        [0o700, 0o600, 0o600, 0o600]
+    );
+    assert_eq!(start(&["--unsecured"]), (false, id.clone()));
+    // As an earlier release has left it.
+    std::fs::remove_dir_all(dir.join("security")).expect("a directory");
+    assert_eq!(start(&[]), (true, id));
 }
 
 #[test]

@@ -173,7 +173,7 @@ pub(crate) fn own_files(cluster: &Cluster, snapshot: &Value, without: Option<&Va
 /// The value of a metric without labels; none, if it has not been recorded.
 pub(crate) async fn metric(cluster: &Cluster, process: &str, name: &str) -> Option<f64> {
     let mut stream = TcpStream::connect(cluster.http_address(process)).await.expect("a listener");
-    let request = "GET /metrics HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+    let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).await.expect("a connection");
     let mut page = String::new();
     stream.read_to_string(&mut page).await.expect("a page");

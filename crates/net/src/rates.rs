@@ -1,0 +1,81 @@
+//! How often those may connect and call who are neither nodes nor local admins: a token bucket for each origin.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use crate::peer::Peer;
+use crate::places::Origin;
+
+/// Origins that are told apart at a time.
+const ORIGINS_MAX: usize = 16_384;
+/// Calls or requests a second of one origin, and at once after a pause.
+const CALLS_PER_SECOND: u32 = 2000;
+const CALLS_BURST: u32 = 10_000;
+/// What is said to one who has made more.
+pub(crate) const TOO_MANY_CALLS: &str =
+    "more than 2000 calls a second have come from this address or user; call less often";
+
+/// A rate for each origin; clones count together.
+#[derive(Clone, Debug)]
+pub(crate) struct Rates {
+    interval: Duration,
+    burst: u32,
+    /// When the bucket of each is full again.
+    full_at: Arc<Mutex<HashMap<Origin, Instant>>>,
+}
+
+impl Rates {
+    pub(crate) fn new(per_second: u32, burst: u32) -> Self {
+        Self { interval: Duration::from_secs(1) / per_second, burst, full_at: Arc::default() }
+    }
+
+    pub(crate) fn of_calls() -> Self {
+        Self::new(CALLS_PER_SECOND, CALLS_BURST)
+    }
+
+    /// Counts one more of this peer, if it may have that. Without certificates everybody may: nodes cannot be told from others.
+    pub(crate) fn admit(&self, peer: &Peer, now: Instant) -> bool {
+        if !peer.secured || peer.node.is_some() || peer.is_local_admin() {
+            return true;
+        }
+        let mut full_at = self.full_at.lock();
+        if full_at.len() >= ORIGINS_MAX {
+            // Forgetting errs on the side of letting in, and takes no time in which others wait.
+            full_at.clear();
+        }
+        let full_at = full_at.entry(Origin::of(peer)).or_insert(now);
+        let next = now.max(*full_at) + self.interval;
+        let is_admitted = next <= now + self.interval * self.burst;
+        if is_admitted {
+            *full_at = next;
+        }
+        is_admitted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeName;
+
+    #[test]
+    fn a_stranger_has_its_burst_and_then_its_rate_and_takes_nothing_from_others() {
+        let (rates, start) = (Rates::new(10, 3), Instant::now());
+        let stranger = |address: &str| Peer {
+            address: address.parse().unwrap(),
+            secured: true,
+            tls: true,
+            node: None,
+            os_user: None,
+        };
+        let admitted =
+            |peer: &Peer, ms| (0..9).filter(|_| rates.admit(peer, start + Duration::from_millis(ms))).count();
+        let first = stranger("192.0.2.1:1");
+        assert_eq!([0, 50, 200, 9000].map(|ms| admitted(&first, ms)), [3, 0, 2, 3]);
+        assert_eq!(admitted(&stranger("192.0.2.2:1"), 9000), 3);
+        assert_eq!(admitted(&Peer { node: Some(NodeName::Store), ..first }, 9000), 9);
+    }
+}

@@ -1,0 +1,113 @@
+//! A first look at a manifest, in constant memory: whether it is within bounds, what its envelope says, and the checksum of its content.
+//!
+//! Invariant: nothing of a large manifest is kept before all of it has passed here.
+
+use std::io::{self, Read};
+
+use crate::snapshot::store::StoredFile;
+
+/// Of a manifest's content, without white space: a million blocks.
+pub(super) const CONTENT_BYTES_MAX: u64 = 128 << 20;
+const DEPTH_MAX: usize = 32;
+/// Of what is around the content.
+const ENVELOPE_BYTES_MAX: usize = 1024;
+/// So much is read at a time.
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
+
+/// What has been seen of a manifest.
+#[derive(Debug, Default)]
+pub(super) struct Outline {
+    /// Its outermost object, with 0 for the content.
+    pub(super) envelope: Vec<u8>,
+    /// Of the content without white space, which is how it was written to be summed.
+    pub(super) crc: u32,
+    content_bytes: u64,
+    depth: usize,
+    in_string: bool,
+    escaped: bool,
+}
+
+impl Outline {
+    /// Takes the next bytes; says what is wrong with them.
+    pub(super) fn take(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let mut content = Vec::with_capacity(bytes.len());
+        for &byte in bytes {
+            let before = self.depth;
+            match byte {
+                _ if self.escaped => self.escaped = false,
+                b'\\' if self.in_string => self.escaped = true,
+                b'"' => self.in_string = !self.in_string,
+                _ if self.in_string => {}
+                b' ' | b'\n' | b'\r' | b'\t' => continue,
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth = before.saturating_sub(1),
+                _ => {}
+            }
+            if self.depth > DEPTH_MAX {
+                return Err(format!("it is nested more than {DEPTH_MAX} deep"));
+            }
+            match (before, self.depth) {
+                (0 | 1, 0 | 1) => self.envelope.push(byte),
+                (1, _) => {
+                    self.envelope.push(b'0');
+                    content.push(byte);
+                }
+                _ => content.push(byte),
+            }
+        }
+        self.crc = crc32c::crc32c_append(self.crc, &content);
+        self.content_bytes += content.len() as u64;
+        if self.envelope.len() > ENVELOPE_BYTES_MAX {
+            return Err("it is no JSON object around a content".to_owned());
+        }
+        if self.content_bytes > CONTENT_BYTES_MAX {
+            return Err(format!("it has more than {} MiB without its white space", CONTENT_BYTES_MAX >> 20));
+        }
+        Ok(())
+    }
+}
+
+/// A stored file, from its start up to a length.
+pub(super) struct Reader<'a> {
+    pub(super) file: &'a dyn StoredFile,
+    pub(super) at: u64,
+    pub(super) len: u64,
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let wanted = (self.len - self.at).min(buffer.len() as u64) as usize;
+        let bytes = self.file.read(self.at, wanted).map_err(io::Error::other)?;
+        let read = (&bytes[..]).read(buffer)?;
+        self.at += read as u64;
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_checksum_is_that_of_the_compact_content_however_it_is_cut() {
+        let content = json!({"a": ["} \" ]\\", {"b": "\n é"}], "c": []});
+        let text = serde_json::to_vec_pretty(&json!({"content": content, "z": "{ "})).unwrap();
+        for cut in 1..9 {
+            let mut outline = Outline::default();
+            text.chunks(cut).try_for_each(|chunk| outline.take(chunk)).unwrap();
+            assert_eq!(outline.crc, crc32c::crc32c(&serde_json::to_vec(&content).unwrap()));
+            assert_eq!(outline.envelope, br#"{"content":0,"z":"{ "}"#);
+        }
+    }
+
+    #[test]
+    fn what_is_out_of_bounds_is_refused_where_that_shows() {
+        assert_eq!(Outline::default().take(&[b'['; 33]).unwrap_err(), "it is nested more than 32 deep");
+        assert_eq!(Outline::default().take(&[0; 2048]).unwrap_err(), "it is no JSON object around a content");
+        let mut full = Outline { content_bytes: CONTENT_BYTES_MAX - 1, depth: 2, ..Outline::default() };
+        assert_eq!(full.take(b"1   "), Ok(()));
+        assert_eq!(full.take(b"1").unwrap_err(), "it has more than 128 MiB without its white space");
+    }
+}
