@@ -4,7 +4,7 @@
 //! - `hop`: `COUNT(*)` of ten rows per second in windows that slide by a second;
 //! - `over`: one aggregate over so many rows before each row of one key;
 //! - `updates`: one row comes among so many of a key, and goes again, where each has the sum of its neighbours beside it;
-//! - `array`: `ARRAY_AGG` of one group that grows, in batches of 8,192 rows. Every batch emits the whole array, so its cost does grow.
+//! - `array`: `ARRAY_AGG` of one group that grows, in batches of 8,192 rows. Every batch emits the whole array, which nobody reads here.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,8 +1,14 @@
-//! Long lists as they were returned last. One that has grown since is copied as a whole and gets what has come, so that a value is
-//! read out of its state row once, not with every batch. Nothing of this is in snapshots.
+//! Long lists as they were returned last. One that has grown since gets what has come, so that a value is read out of its state row once, not
+//! with every batch. Nothing of this is in snapshots.
+//!
+//! The last array is still held when the next one is made, as what the group was before. The one before it mostly is not: it catches up
+//! where it lies, and the two take turns. Only if somebody holds that too, the list is copied.
 
-use arrow::array::{Array, ArrayRef};
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, PrimitiveArray, StringArray, downcast_primitive};
 use arrow::compute::concat;
+use arrow::datatypes::DataType;
 use hashbrown::HashMap;
 use weir_types::{Error, Result};
 
@@ -19,8 +25,55 @@ pub(super) struct Grown {
 #[derive(Debug)]
 struct Returned {
     values: ArrayRef,
+    /// The first of them, as they were returned before.
+    earlier: Option<ArrayRef>,
     /// The slots of values that have come since.
     added: Vec<u32>,
+}
+
+impl Returned {
+    fn bytes(&self) -> usize {
+        self.earlier.iter().chain([&self.values]).map(|array| array.get_array_memory_size()).sum()
+    }
+
+    /// The list with these values behind its own.
+    fn grown(self, added: &ArrayRef) -> Result<Self> {
+        let Self { values, earlier, .. } = self;
+        let caught_up = earlier.and_then(|earlier| {
+            let missed = values.slice(earlier.len(), values.len() - earlier.len());
+            appended(earlier, [&missed, added])
+        });
+        let grown = caught_up.map_or_else(|| concat(&[values.as_ref(), added.as_ref()]), Ok);
+        let grown = grown
+            .map_err(|error| Error::internal("a list cannot take further values").with_detail(error.to_string()))?;
+        Ok(Self { values: grown, earlier: Some(values), added: Vec::new() })
+    }
+}
+
+/// An array with more values, in its own memory; none if that is shared, or its type has no way to.
+fn appended(array: ArrayRef, more: [&ArrayRef; 2]) -> Option<ArrayRef> {
+    let data = array.to_data();
+    drop(array);
+    macro_rules! primitives {
+        ($type:ty) => {
+            appended_primitives(PrimitiveArray::<$type>::from(data), more)
+        };
+    }
+    downcast_primitive! {
+        more[0].data_type() => (primitives),
+        DataType::Utf8 => {
+            let mut builder = StringArray::from(data).into_builder().ok()?;
+            more.iter().try_for_each(|more| builder.append_array(more.as_string())).ok()?;
+            Some(Arc::new(builder.finish()))
+        }
+        _ => None
+    }
+}
+
+fn appended_primitives<T: ArrowPrimitiveType>(array: PrimitiveArray<T>, more: [&ArrayRef; 2]) -> Option<ArrayRef> {
+    let mut builder = array.into_builder().ok()?.with_data_type(more[0].data_type().clone());
+    more.iter().for_each(|more| builder.append_array(more.as_primitive()));
+    Some(Arc::new(builder.finish()))
 }
 
 impl Grown {
@@ -36,9 +89,13 @@ impl Grown {
 
     /// A group's list has lost a value.
     pub(super) fn forget(&mut self, group: u32) {
-        if let Some(list) = self.lists.remove(&group) {
-            self.bytes -= list.values.get_array_memory_size();
-        }
+        self.take(group);
+    }
+
+    fn take(&mut self, group: u32) -> Option<Returned> {
+        let list = self.lists.remove(&group)?;
+        self.bytes -= list.bytes();
+        Some(list)
     }
 
     /// Whether no list is known.
@@ -53,20 +110,54 @@ impl Grown {
 
     /// Brings a list up to date. `values` makes an array of some values, or of all of the group.
     pub(super) fn renew(&mut self, group: u32, values: impl Fn(Option<&[u32]>) -> Result<ArrayRef>) -> Result<()> {
-        let renewed = match self.lists.get(&group) {
-            Some(list) if list.added.is_empty() => return Ok(()),
-            Some(list) => concat(&[list.values.as_ref(), values(Some(&list.added))?.as_ref()])
-                .map_err(|error| Error::internal("a list cannot take further values").with_detail(error.to_string()))?,
-            None => values(None)?,
+        let renewed = match self.take(group) {
+            Some(list) if list.added.is_empty() => list,
+            Some(list) => {
+                let added = values(Some(&list.added))?;
+                list.grown(&added)?
+            }
+            None => Returned { values: values(None)?, earlier: None, added: Vec::new() },
         };
-        self.forget(group);
-        self.bytes += renewed.get_array_memory_size();
-        self.lists.insert(group, Returned { values: renewed, added: Vec::new() });
+        self.bytes += renewed.bytes();
+        self.lists.insert(group, renewed);
         Ok(())
     }
 
     /// Bytes held.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use arrow::array::Int64Array;
+    use arrow::compute::cast;
+
+    use super::*;
+
+    #[test]
+    fn a_list_grows_where_it_lies_unless_somebody_holds_it() {
+        for data_type in [DataType::Int64, DataType::Decimal128(20, 1), DataType::Utf8] {
+            let of = |slots: &[u32]| {
+                let numbers: Int64Array = slots.iter().map(|slot| (slot % 7 > 0).then_some(i64::from(*slot))).collect();
+                cast(&numbers, &data_type).unwrap()
+            };
+            let (mut grown, mut places, mut held) = (Grown::default(), Vec::new(), None);
+            for last in 0..300 {
+                let (before, all) = (grown.get(0).cloned(), Vec::from_iter(0..=last));
+                grown.push(0, last);
+                grown.renew(0, |slots| Ok(of(slots.unwrap_or(&all)))).unwrap();
+                let values = grown.get(0).unwrap();
+                assert_eq!(values, &of(&all));
+                places.push(values.to_data().buffers()[0].capacity());
+                held = if last == 100 { before } else { held };
+            }
+            assert_eq!(&held.unwrap(), &of(&Vec::from_iter(0..100)));
+            // A copy has just the room that it needs, and memory that grows doubles.
+            assert!(BTreeSet::from_iter(places).len() < 30, "{data_type}");
+        }
     }
 }
