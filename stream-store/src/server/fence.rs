@@ -4,11 +4,12 @@
 //! Invariant: no answer tells whether a stream of another namespace exists, and of its groups no more than that a name is taken.
 
 use tonic::{Request, Status};
-use weir_access::{Door, Subject, Visit};
+use weir_access::{Door, Login, Subject, Visit};
 use weir_proto::pb::store::v1 as pb;
 use weir_store_client::wire::TERM_HEADER;
 use weir_types::access::{Outcome, Role};
 use weir_types::ids::GroupName;
+use weir_types::store::TransactionInfo;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
 
@@ -30,6 +31,9 @@ pub(super) struct Wants<'a> {
     is_own: bool,
     /// What it asks for that only admins may.
     for_admins: Option<&'static str>,
+    /// The producer that it acts as or upon, and the transactions.
+    producer: Option<&'a str>,
+    transactions: &'a [String],
 }
 
 enum About<'a> {
@@ -111,6 +115,9 @@ impl Context {
             About::Stream(name) => {
                 let stream: StreamName = name.parse()?;
                 check(&stream, format!("stream {stream}"))?;
+                if !matches!(caller.login, Login::Job(_)) && self.touches_a_job(&stream, &wants) {
+                    caller.check_admin("acting on the producers or transactions of a job")?;
+                }
             }
             About::Group(name) => {
                 let name = GroupName::new(name)?;
@@ -146,11 +153,28 @@ impl Context {
         }
         caller.check_own(&subject.target, self.door.owners().of(&subject.target).await.as_deref())
     }
+
+    /// Whoever aborts what a job has prepared, or fences it off, loses its output.
+    fn touches_a_job(&self, stream: &StreamName, wants: &Wants<'_>) -> bool {
+        // The names of its producers begin with its id.
+        let is_a_jobs = |producer: &str| {
+            producer.split('.').next().is_some_and(|id| id.len() == 32 && id.bytes().all(|c| c.is_ascii_hexdigit()))
+        };
+        let is_meant = |info: &TransactionInfo| {
+            is_a_jobs(info.spec.producer.as_str()) && wants.transactions.iter().any(|id| id == info.spec.id.as_str())
+        };
+        let known = || self.store.transactions(stream).unwrap_or_default();
+        wants.producer.is_some_and(is_a_jobs) || (!wants.transactions.is_empty() && known().iter().any(is_meant))
+    }
 }
 
 impl<'a> Wants<'a> {
     fn about(about: About<'a>) -> Self {
-        Self { about, is_own: false, for_admins: None }
+        Self { about, is_own: false, for_admins: None, producer: None, transactions: &[] }
+    }
+
+    fn of(self, producer: Option<&'a String>, transactions: &'a [String]) -> Self {
+        Self { producer: producer.map(String::as_str), transactions, ..self }
     }
 
     fn own(self) -> Self {
@@ -190,9 +214,12 @@ macro_rules! messages {
 }
 
 messages! {
-    StreamRef, CreateStreamRequest, AppendRequest, ReadOpen, FenceProducersRequest: |r| stream(&r.stream);
-    TransactionSpec, TransactionRef, PrepareTransactionRequest, DecideTransactionsRequest: |r| stream(&r.stream);
-    FamilyDecision, AcknowledgeTransactionsRequest, CreatePinRequest, DeletePinRequest: |r| stream(&r.stream);
+    StreamRef, CreateStreamRequest, ReadOpen, CreatePinRequest, DeletePinRequest: |r| stream(&r.stream);
+    AppendRequest: |r| stream(&r.stream).of(r.producer.as_ref().map(|stamp| &stamp.producer), &[]);
+    FenceProducersRequest, TransactionSpec: |r| stream(&r.stream).of(Some(&r.producer), &[]);
+    FamilyDecision: |r| stream(&r.stream).of(Some(&r.family), &[]);
+    TransactionRef, PrepareTransactionRequest: |r| stream(&r.stream).of(None, std::slice::from_ref(&r.id));
+    DecideTransactionsRequest, AcknowledgeTransactionsRequest: |r| stream(&r.stream).of(None, &r.ids);
     DeleteStreamRequest, TruncateRequest: |r| stream(&r.stream).own().forced(r.force);
     GroupSpec: |r| Wants::about(About::NewGroup { name: &r.name, stream: &r.stream }).for_a_job(r.job.is_some());
     GroupRef, JoinRequest, MemberPositions, WatchMemberRequest, AssignRequest: |r| group(&r.group);
