@@ -101,7 +101,23 @@ impl Cluster {
 
     /// The same, with settings of the JobManagers, `KEY=VALUE`.
     pub fn start_group_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
-        let mut cluster = Self::of_store(&binary_path(""), secured_if_asked());
+        Self::of_store(&binary_path(""), secured_if_asked()).complete_group(jobmanagers, task_managers, slots, settings)
+    }
+
+    /// A cluster with TLS of one JobManager or several. Settings of `access` are those of the JobManagers, others of every process.
+    pub fn start_secured_with(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        let (access, common): (Vec<&str>, Vec<&str>) =
+            settings.iter().partition(|setting| setting.starts_with("access."));
+        let cluster = Self::of_store(&binary_path(""), Some(common.into_iter().map(str::to_owned).collect()));
+        match jobmanagers {
+            1 => cluster.complete(task_managers, slots, &access),
+            _ => cluster.complete_group(jobmanagers, task_managers, slots, &access),
+        }
+    }
+
+    /// Adds several JobManagers, and TaskManagers, to a store.
+    fn complete_group(self, jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        let mut cluster = self;
         let addresses: Vec<String> = (0..jobmanagers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         for (number, address) in (1..).zip(&addresses) {
             let mut arguments = cluster.member_arguments(number);

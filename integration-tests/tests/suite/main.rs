@@ -2,6 +2,7 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 
+mod access;
 mod commands;
 mod failures;
 mod jobmanagers;

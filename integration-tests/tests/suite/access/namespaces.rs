@@ -1,0 +1,80 @@
+//! A namespace is a fence, and within it things have owners.
+
+use super::{DENIED, IDLE, NOT_FOUND, Site, each, text};
+
+#[test]
+fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
+    let site = Site::start(&[]);
+    let (ada, bob) = (site.token("ada", &["developer:shop"]), site.token("bob", &["developer:bank"]));
+    // One name and one request id, for each their own.
+    let [of_ada, of_bob] =
+        [&ada, &bob].map(|token| site.submit(token, IDLE, &["--name", "totals", "--request-id", "once"]));
+    assert_eq!(site.submit(&ada, IDLE, &["--name", "totals", "--request-id", "once"]), of_ada);
+    let [own, saved] = [&bob, &ada].map(|token| site.json(token, &["savepoint", "totals", "--name", "nightly"]));
+    assert_eq!([&own["job"], &own["owner"], &own["namespace"]], [&of_bob, "bob", "bank"]);
+    let (snapshot, directory, script) = (text(&saved["id"]), text(&saved["directory"]), site.script(IDLE));
+
+    let (no_job, no_snapshot) = ("f".repeat(32), "sp-ffffffff-1");
+    for (command, there, not_there) in [
+        (&["job", "show"][..], &*of_ada, &*no_job),
+        (&["cancel"], &of_ada[..8], &no_job[..8]),
+        (&["snapshots", "list", "--job"], &of_ada, &no_job),
+        (&["snapshots", "show"], &snapshot, no_snapshot),
+        (&["snapshots", "show"], &directory, "/nowhere"),
+        (&["snapshots", "explain"], &snapshot, no_snapshot),
+        (&["snapshots", "delete"], &snapshot, no_snapshot),
+        (&["run", "-d", &script, "-s"], &snapshot, no_snapshot),
+    ] {
+        let said = |name| site.refused(&bob, &[command, &[name]].concat(), NOT_FOUND).replace(name, "IT");
+        assert_eq!(said(there), said(not_there), "{command:?}");
+    }
+    site.refused(&bob, &["run", "-d", &script, "-s", &directory], DENIED);
+    site.refused(&bob, &["run", "-d", &script, "--namespace", "shop"], DENIED);
+    site.refused(&bob, &["quota", "show", "namespace:shop"], DENIED);
+    assert_eq!(each(&site.json(&bob, &["list", "-A"]), "id"), [of_bob]);
+    assert_eq!(
+        each(&site.json(&bob, &["snapshots", "list", "--savepoints", "--limit", "1"]), "id"),
+        [text(&own["id"])]
+    );
+    assert_eq!(each(&site.json(&bob, &["quota", "list"]), "level"), ["namespace:bank", "owner:bob", "job:bank/totals"]);
+
+    // To see a snapshot is not to read the state in it.
+    let carl = site.token("carl", &["viewer:shop", "developer:bank"]);
+    site.ok(&carl, &["snapshots", "show", &snapshot]);
+    let restore = ["run", "-d", &script, "--namespace", "bank", "-s", &snapshot];
+    assert_eq!(site.refused(&carl, &restore, DENIED), "this takes the role developer in namespace shop");
+}
+
+#[test]
+fn the_owner_is_who_has_logged_in_and_others_things_take_an_admin() {
+    let site = Site::start(&[]);
+    let [ada, bob] = ["ada", "bob"].map(|user| site.token(user, &["developer:shop"]));
+    let (viewer, script) = (site.token("vera", &["viewer:shop"]), site.script(IDLE));
+    assert_eq!(site.refused(&bob, &["run", "-d", &script, "--owner", "ada"], DENIED), "acting as ada takes an admin");
+    let job = site.submit(&ada, IDLE, &[]);
+    assert_eq!(site.json(&viewer, &["job", "show", &job])["job"]["owner"], "ada");
+
+    let [of_bob, of_ada, _newest] = [&bob, &ada, &ada].map(|token| text(&site.json(token, &["savepoint", &job])["id"]));
+    let others = format!("snapshot {of_ada} belongs to ada: this takes its owner, or an admin");
+    assert_eq!(site.refused(&bob, &["snapshots", "delete", &of_ada], DENIED), others);
+    assert_eq!(site.refused(&bob, &["snapshots", "unpin", &of_ada], DENIED), others);
+    site.refused(&bob, &["run", "-d", &script, "-s", &of_ada, "--claim-mode", "claim"], DENIED);
+    site.refused(&bob, &["savepoint", &job, "--evict-oldest"], DENIED);
+    assert_eq!(site.refused(&bob, &["snapshots", "delete", &of_bob, "--force"], DENIED), "force takes an admin");
+    site.ok(&bob, &["run", &script, "-s", &of_ada, "--plan"]);
+    site.ok(&bob, &["snapshots", "delete", &of_bob]);
+    site.ok(&site.admin, &["snapshots", "delete", &of_ada, "--force"]);
+    assert_eq!(
+        site.refused(&bob, &["snapshots", "show", &of_ada], NOT_FOUND),
+        format!("snapshot {of_ada} was deleted")
+    );
+
+    let (declare, query) = (["sql", "-e", "CREATE VIEW one AS SELECT 1 AS a"], ["sql", "-e", "SELECT * FROM one"]);
+    site.refused(&viewer, &declare, DENIED);
+    site.ok(&ada, &declare);
+    assert_eq!(site.ok(&viewer, &["sql", "-e", "SHOW VIEWS"]), "one\n");
+    site.refused(&viewer, &query, DENIED);
+    assert_eq!(site.ok(&bob, &query), "a\n1\n");
+    site.refused(&bob, &["sql", "-e", "DROP VIEW one"], DENIED);
+    site.ok(&ada, &["sql", "-e", "DROP VIEW one"]);
+}
