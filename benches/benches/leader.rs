@@ -100,6 +100,7 @@ impl Cluster {
             late_rows: 0,
             watermark_ms: i64::MIN,
             state_bytes: 0,
+            spill: Default::default(),
             lag: None,
         };
         for _ in 0..seconds {

@@ -101,7 +101,7 @@ fn snapshot(criterion: &mut Criterion) {
     let part = OperatorSnapshot { uid: "w".to_owned(), files, ..OperatorSnapshot::default() };
     group.bench_function("reading back", |bencher| {
         bencher.iter(|| {
-            let state = StateReader::new(&store, std::slice::from_ref(&part), KeyRange::FULL, &uncounted());
+            let state = StateReader::open(&store, std::slice::from_ref(&part), KeyRange::FULL, &uncounted()).unwrap();
             state.map(|state| state.unwrap().rows.num_rows()).sum::<usize>()
         });
     });

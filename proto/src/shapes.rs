@@ -113,10 +113,12 @@ fn kind(savepoint: bool) -> &'static str {
 pub fn chain(chain: &pb::Chain) -> Value {
     let split = |split: &crate::pb::common::v1::SplitProgress| json!({"split": split.split, "lag": split.lag, "watermark_ms": split.watermark_ms, "silent_ms": split.silent_ms});
     let subtask = |subtask: &pb::Subtask| {
+        let spill = subtask.spill.unwrap_or_default();
         json!({
             "index": subtask.index, "task_manager": subtask.task_manager_id, "state": subtask.state,
             "rows_in": subtask.rows_in, "rows_out": subtask.rows_out, "late_rows": subtask.late_rows,
             "watermark_ms": subtask.watermark_ms, "state_bytes": subtask.state_bytes, "lag": subtask.lag,
+            "spill": {"disk_bytes": spill.disk_bytes, "lookups": spill.lookups, "misses": spill.misses, "read_bytes": spill.read_bytes},
             "splits": subtask.splits.iter().map(split).collect::<Vec<_>>(),
         })
     };

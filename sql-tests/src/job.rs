@@ -10,15 +10,19 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use tokio::runtime::Handle;
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 use weir_connector_control::filesystem::listing::visible_files;
 use weir_connector_control::filesystem::parts::{self, file_family};
 use weir_connector_kinds::filesystem;
 use weir_coordination::scheduler::assign_splits;
+use weir_dataflow::memory::MemoryBudget;
+use weir_dataflow::spill::SpillSpace;
 use weir_dataflow::subtask::{Control, SubtaskEvent};
 use weir_dataflow::testing::LocalJob;
 use weir_sql::{PlanContext, plan};
+use weir_state::spill::SpillDisk;
 use weir_types::deployment::{Deployment, Placement, Restore};
 use weir_types::graph::{JobGraph, OperatorSpec, SourceSpec};
 use weir_types::ids::{
@@ -49,6 +53,8 @@ pub struct Leg {
     parallelism: u32,
     checkpoints: Vec<u64>,
     end: End,
+    /// Bytes that state may take in memory.
+    memory: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,24 +67,30 @@ enum End {
 impl Leg {
     /// Runs until all input has been read.
     pub fn to_the_end(parallelism: u32) -> Self {
-        Self { parallelism, checkpoints: Vec::new(), end: End::Input }
+        Self { parallelism, checkpoints: Vec::new(), end: End::Input, memory: u64::MAX }
     }
 
     /// Is stopped with a savepoint when every split has brought so many records; the next leg goes on from it.
     pub fn stopped_at(parallelism: u32, records: u64) -> Self {
-        Self { parallelism, checkpoints: Vec::new(), end: End::Stop(records) }
+        Self { parallelism, checkpoints: Vec::new(), end: End::Stop(records), memory: u64::MAX }
     }
 
     /// Breaks off when every split has brought so many records; the next leg goes on from the last checkpoint, or from where
     /// this one began.
     pub fn killed_at(parallelism: u32, records: u64) -> Self {
-        Self { parallelism, checkpoints: Vec::new(), end: End::Kill(records) }
+        Self { parallelism, checkpoints: Vec::new(), end: End::Kill(records), memory: u64::MAX }
     }
 
     /// Takes checkpoints on the way, each of which builds on the one before.
     #[must_use]
     pub fn with_checkpoints(self, records: &[u64]) -> Self {
         Self { checkpoints: records.to_vec(), ..self }
+    }
+
+    /// Has so many bytes of memory for all state by key; with none, every batch's is spilled.
+    #[must_use]
+    pub fn with_memory(self, memory: u64) -> Self {
+        Self { memory, ..self }
     }
 }
 
@@ -198,7 +210,9 @@ impl Job {
         self.settle(self.committed(), Some(self.attempt))?;
         let deployment = self.deployment(leg.parallelism)?;
         self.observed.begin(0);
-        let mut job = LocalJob::start_paced(&deployment, &self.observed, CHANNEL_BYTES, self.seed).await?;
+        let disk = SpillDisk::new(self.snapshots.path(), u64::MAX);
+        let memory = MemoryBudget::spilling(u64::MAX, SpillSpace::new(leg.memory, disk, Handle::current()));
+        let mut job = LocalJob::start_paced(&deployment, &self.observed, CHANNEL_BYTES, memory, self.seed).await?;
         let ended = self.drive(leg, &mut job).await;
         let is_killed = matches!(leg.end, End::Kill(_));
         if ended.is_err() || is_killed {

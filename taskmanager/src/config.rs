@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use weir_dataflow::spill::SpillSpace;
 use weir_net::Security;
 use weir_service::http::Screen;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_service::{Overrides, Program, ServiceArgs};
 use weir_state::LocalCopies;
+use weir_state::spill::SpillDisk;
 use weir_types::ids::{ClusterId, TaskManagerId};
 use weir_types::{Error, Result};
 
@@ -35,8 +38,9 @@ pub struct Config {
     pub cluster_id: Option<String>,
     /// How many subtasks of one operator chain may run here side by side; each slot has a compute thread.
     pub slots: u32,
-    /// What state and channels may hold; a subtask that needs more fails with an error that names the operator. Snapshots may
-    /// use what of it is left while they are written; one that needs more is declined, and the job goes on.
+    /// What state and channels may hold. State beyond it goes to the disk; a subtask that needs more all the same fails with an
+    /// error that names the operator. Snapshots may use what of it is left while they are written; one that needs more is
+    /// declined, and the job goes on.
     pub memory_budget: ByteSize,
     /// How long running subtasks may take to stop when the process is asked to end.
     pub stop_timeout: TimeSpan,
@@ -44,6 +48,8 @@ pub struct Config {
     pub jobmanager: JobManagerConfig,
     /// Exchanges with other TaskManagers.
     pub exchange: ExchangeConfig,
+    /// State beyond memory.
+    pub state: StateConfig,
     /// Copies of checkpoints on this machine.
     pub local_copies: LocalCopiesConfig,
     /// Health and metrics.
@@ -64,6 +70,7 @@ impl Default for Config {
             stop_timeout: TimeSpan::secs(5),
             jobmanager: JobManagerConfig::default(),
             exchange: ExchangeConfig::default(),
+            state: StateConfig::default(),
             local_copies: LocalCopiesConfig::default(),
             http: HttpConfig::default(),
             security: Security::default(),
@@ -201,6 +208,37 @@ fn that_others_reach(own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
         local = Some(address);
     }
     local
+}
+
+/// State beyond memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StateConfig {
+    /// What state by key may hold in memory; the rest lies in `directory`. By default, and at most, seven eighths of `memory_budget`.
+    pub memory: Option<ByteSize>,
+    /// On a disk of this machine; TaskManagers may share it, and nothing there outlives them. By default `$TMPDIR`, or `/var/tmp`.
+    pub directory: Option<PathBuf>,
+    /// What may lie there; a subtask that needs more fails. By default as much as the disk has room for.
+    pub disk_budget: Option<ByteSize>,
+}
+
+impl StateConfig {
+    /// Where state goes that memory has no room for; the disk is worked on by the blocking threads of `threads`.
+    ///
+    /// # Errors
+    /// `IO` if a directory was named, and cannot be used.
+    pub fn open(&self, threads: Handle) -> Result<SpillSpace> {
+        // `/tmp` is memory on many systems.
+        let usual = || std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into()).into();
+        let bytes = |size: Option<ByteSize>| size.map_or(u64::MAX, |size| size.0);
+        let disk = SpillDisk::new(self.directory.clone().unwrap_or_else(usual), bytes(self.disk_budget));
+        match disk.check() {
+            Err(error) if self.directory.is_some() => return Err(error),
+            Err(error) => tracing::warn!(%error, "jobs with more state than memory will fail: set state.directory"),
+            Ok(()) => {}
+        }
+        Ok(SpillSpace::new(bytes(self.memory), disk, threads))
+    }
 }
 
 /// Copies of checkpoints on this machine.

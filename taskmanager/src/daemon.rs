@@ -46,6 +46,14 @@ pub struct Listeners {
     pub http: Listener,
 }
 
+/// Threads that wait for disks.
+pub struct Disks {
+    /// Writes the files of snapshots.
+    pub files: Handle,
+    /// Writes and reads state that memory has no room for.
+    pub spill: Handle,
+}
+
 /// Runs the process until it is asked to end.
 ///
 /// # Errors
@@ -71,16 +79,18 @@ pub fn start(args: &Args) -> Result<()> {
         config.id = Some(id.clone());
     }
     weir_service::runtime::allow_many_files();
-    let files = files_runtime()?;
+    let (files, spill) = (files_runtime()?, weir_service::runtime::build("spill", 1)?);
+    let disks = Disks { files: files.handle().clone(), spill: spill.handle().clone() };
     let result = control.block_on(async {
         let exchange = Listener::bind("exchange.address", &config.exchange.address, secured.as_ref()).await?;
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("exchange", &exchange), ("http", &http)])?;
         let listeners = Listeners { exchange, http };
-        run(listeners, config, Arc::new(Connectors), files.handle().clone(), shutdown).await
+        run(listeners, config, Arc::new(Connectors), disks, shutdown).await
     });
     // What still reads or writes a file is of no use any more: nobody waits for it.
     files.shutdown_background();
+    spill.shutdown_background();
     control.shutdown_background();
     result
 }
@@ -112,8 +122,7 @@ fn files_runtime() -> Result<Runtime> {
         .map_err(|error| Error::io("could not start the files runtime", &error))
 }
 
-/// Registers with the JobManager and runs what it deploys, until `shutdown` is requested. Snapshot files are written on
-/// `files`.
+/// Registers with the JobManager and runs what it deploys, until `shutdown` is requested.
 ///
 /// # Errors
 /// If threads cannot be started, or a listener fails.
@@ -121,7 +130,7 @@ pub async fn run(
     listeners: Listeners,
     config: Config,
     connectors: Arc<dyn ConnectorFactory>,
-    files: Handle,
+    Disks { files, spill }: Disks,
     shutdown: Shutdown,
 ) -> Result<()> {
     let id = match &config.id {
@@ -135,7 +144,7 @@ pub async fn run(
         slots: config.slots,
     };
     tracing::info!(%id, slots = config.slots, memory_budget = %config.memory_budget, "task manager started");
-    let memory = MemoryBudget::new(config.memory_budget.0);
+    let memory = MemoryBudget::spilling(config.memory_budget.0, config.state.open(spill)?);
     let io = Handle::current();
     let data_plane = Arc::new(DataPlane::new(id.clone(), config.exchange.settings(), memory.clone(), io.clone()));
     let copies = config.local_copies.open()?;

@@ -15,7 +15,7 @@ use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
 use weir_state::LocalCopies;
 use weir_state::copies::CopyCounts;
-use weir_types::control::SubtaskProgress;
+use weir_types::control::{SpillProgress, SubtaskProgress};
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::SubtaskId;
 
@@ -35,6 +35,10 @@ struct View {
     late_rows: u64,
     watermark_ms: i64,
     state_bytes: u64,
+    disk_bytes: u64,
+    disk_lookups: u64,
+    disk_misses: u64,
+    disk_read_bytes: u64,
     lag: Option<u64>,
     busy_us: u64,
     backpressured_us: u64,
@@ -56,7 +60,7 @@ pub(crate) struct Telemetry {
     copies: Arc<LocalCopies>,
     slots: u32,
     /// What of each subtask has been added to the process's counters.
-    counted: HashMap<SubtaskId, [u64; 3]>,
+    counted: HashMap<SubtaskId, [u64; 6]>,
     /// Whether the process may have huge pages; not from its start.
     huge_pages: bool,
 }
@@ -80,12 +84,16 @@ impl Telemetry {
         let mut counted = HashMap::new();
         for (id, task) in tasks.subtasks() {
             let progress = task.metrics.progress(id.clone());
-            let seen = [progress.rows_in, progress.rows_out, progress.late_rows];
+            let SpillProgress { lookups, misses, read_bytes, disk_bytes: _ } = progress.spill;
+            let seen = [progress.rows_in, progress.rows_out, progress.late_rows, lookups, misses, read_bytes];
             let before = self.counted.get(id).copied().unwrap_or_default();
             for (name, (now, before)) in [
                 "weir_taskmanager_rows_in_total",
                 "weir_taskmanager_rows_out_total",
                 "weir_taskmanager_late_rows_total",
+                "weir_taskmanager_spill_lookups_total",
+                "weir_taskmanager_spill_misses_total",
+                "weir_taskmanager_spill_read_bytes_total",
             ]
             .into_iter()
             .zip(seen.into_iter().zip(before))
@@ -109,6 +117,10 @@ impl Telemetry {
         metrics::gauge!("weir_taskmanager_state_bytes").set(state_bytes as f64);
         metrics::gauge!("weir_taskmanager_memory_used_bytes").set(self.memory.used() as f64);
         metrics::gauge!("weir_taskmanager_memory_snapshots_bytes").set(self.memory.used_by_snapshots() as f64);
+        if let Some(spill) = self.memory.spill() {
+            metrics::gauge!("weir_taskmanager_spill_disk_bytes").set(spill.disk.used() as f64);
+            metrics::counter!("weir_taskmanager_spill_written_bytes_total").absolute(spill.disk.written());
+        }
         if self.copies.is_on() {
             let CopyCounts { kept_bytes, read_here_bytes, read_store_bytes, damaged } = self.copies.counts();
             metrics::gauge!("weir_taskmanager_local_copies_bytes").set(kept_bytes as f64);
@@ -134,7 +146,7 @@ impl Watched {
     }
 
     fn view(&self) -> View {
-        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits: _ } =
+        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, spill, lag, splits: _ } =
             self.metrics.progress(self.id.clone());
         View {
             subtask: subtask.to_string(),
@@ -145,6 +157,10 @@ impl Watched {
             late_rows,
             watermark_ms,
             state_bytes,
+            disk_bytes: spill.disk_bytes,
+            disk_lookups: spill.lookups,
+            disk_misses: spill.misses,
+            disk_read_bytes: spill.read_bytes,
             lag,
             busy_us: self.metrics.busy_us.load(Ordering::Relaxed),
             backpressured_us: self.metrics.backpressured_us.load(Ordering::Relaxed),

@@ -32,7 +32,7 @@ use weir_types::{Code, Error, Result};
 use jobmanager::{FakeJobManager, Session};
 
 use crate::config::Config;
-use crate::daemon::{Listeners, run};
+use crate::daemon::{Disks, Listeners, run};
 
 struct Node {
     name: &'static str,
@@ -54,7 +54,8 @@ impl Node {
         // The test may have to wait for its turn: nobody gives up a session that it has not answered yet, nor subtasks that end.
         (config.jobmanager.connect_timeout, config.stop_timeout) = (TimeSpan::secs(3600), TimeSpan::secs(3600));
         let (shutdown, files) = (Shutdown::new(), tokio::runtime::Handle::current());
-        let ended = tokio::spawn(run(listeners, config, connectors, files, shutdown.clone()));
+        let ended =
+            tokio::spawn(run(listeners, config, connectors, Disks { spill: files.clone(), files }, shutdown.clone()));
         Self { name, shutdown, ended }
     }
 

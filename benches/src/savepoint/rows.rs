@@ -1,26 +1,17 @@
 //! What a job's subtasks have taken in, sampled finely.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use serde::Deserialize;
+use weir_benches::subtasks::subtasks;
 
 use crate::now_ms;
 
 /// Between two samples.
 const INTERVAL: Duration = Duration::from_millis(25);
-
-/// A subtask, of what `/subtasks` shows.
-#[derive(Debug, Deserialize)]
-struct Subtask {
-    rows_in: u64,
-    state_bytes: u64,
-}
 
 /// All TaskManagers at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -106,14 +97,4 @@ fn sample(addresses: &[String]) -> Result<Sample> {
         }
     }
     Ok(Sample { at_ms: (asked + now_ms()) / 2.0, rows_in, state_bytes })
-}
-
-fn subtasks(address: &str) -> Result<Vec<Subtask>> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-    write!(stream, "GET /subtasks HTTP/1.0\r\nhost: {address}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("an answer without a body")?;
-    Ok(serde_json::from_str(body)?)
 }

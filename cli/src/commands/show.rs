@@ -193,6 +193,7 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
         &[1, 4, 5, 6, 7, 9],
         rows,
     );
+    text += &spill_text(&job.chains);
     text += &splits_text(&job.chains);
     if !job.recent_snapshots.is_empty() {
         text.push('\n');
@@ -202,6 +203,29 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
         text += &format!("\n{}\n", job.plan.trim_end());
     }
     text
+}
+
+/// What subtasks have on disk, if any has had some.
+fn spill_text(chains: &[pb::Chain]) -> String {
+    let subtasks = chains.iter().flat_map(|chain| chain.subtasks.iter().map(move |subtask| (chain, subtask)));
+    let row = |(chain, subtask): (&pb::Chain, &pb::Subtask)| {
+        let spill = subtask.spill.filter(|spill| spill.disk_bytes > 0 || spill.lookups > 0)?;
+        let hits = spill.lookups.saturating_sub(spill.misses) as f64 / spill.lookups as f64;
+        Some(vec![
+            chain_name(&chain.name),
+            subtask.index.to_string(),
+            bytes(spill.disk_bytes),
+            if spill.lookups == 0 { String::new() } else { format!("{:.1} %", 100.0 * hits) },
+            count(spill.misses),
+            bytes(spill.read_bytes),
+        ])
+    };
+    let rows: Vec<_> = subtasks.filter_map(row).collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+    let table = output::table(&["chain", "subtask", "disk", "hits", "misses", "read"], &[1, 2, 3, 4, 5], rows);
+    format!("\nState beyond memory:\n{table}")
 }
 
 #[cfg(test)]

@@ -16,7 +16,9 @@ pub mod source;
 pub mod testing;
 
 pub use operators::{calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window};
-pub use runtime::{chain, channel, exchange, grants, input_gate, late, memory, metrics, plan, source_reader, subtask};
+pub use runtime::{
+    chain, channel, exchange, grants, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
+};
 use weir_types::Result;
 
 /// Builds connectors; `weir-connectors` implements it, tests bring their own.

@@ -3,9 +3,13 @@
 //! Operators are synchronous and never block: a chain passes batches on by function calls, and its task loop waits for
 //! room downstream between calls. An operator with much to emit at once (a window that fires) emits it in steps.
 
+use std::task::{Context, Poll};
+
 use weir_state::memory::Memory;
+use weir_state::spill::FrozenSpill;
 use weir_state::{FrozenTable, Horizon, RestoredRows, Since};
 use weir_types::Result;
+use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 
 use crate::element::{Batch, Watermark};
@@ -44,6 +48,29 @@ pub type Settled = tokio::sync::oneshot::Receiver<()>;
 pub struct Frozen {
     /// State tables as of the barrier.
     pub tables: Vec<FrozenTable>,
+    /// Those that are on the disk instead.
+    pub spilled: Vec<FrozenSpill>,
+}
+
+impl Frozen {
+    /// State that is all in memory.
+    pub fn of(tables: Vec<FrozenTable>) -> Self {
+        Self { tables, spilled: Vec::new() }
+    }
+
+    /// Whether there is no table.
+    pub fn is_empty(&self) -> bool {
+        self.tables.is_empty() && self.spilled.is_empty()
+    }
+}
+
+/// What an operator holds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Spillable {
+    /// Bytes of its state in memory that it can move to the disk.
+    pub bytes: u64,
+    /// The hash of a key that has much of the others.
+    pub large_key: Option<u64>,
 }
 
 /// An operator of a chain.
@@ -55,13 +82,44 @@ pub trait Operator {
     /// `CORRUPT` or `FAILED_PRECONDITION` if the state does not fit.
     fn restore(&mut self, state: RestoredRows) -> Result<()>;
 
-    /// All rows are back that a snapshot holds, if any: makes of them what needs all, and goes on from where the results
-    /// of its keys were released.
+    /// All rows of the keys are back that have come since this was called last, if any: makes of them what needs all, and goes
+    /// on from where the results of its keys were released.
     ///
     /// # Errors
     /// As [`Operator::restore`].
     fn restored(&mut self, _horizon: Horizon) -> Result<()> {
         Ok(())
+    }
+
+    /// Moves state to the disk if memory is short; keys that are being restored are whole. While it answers [`Progress::More`], it is
+    /// called again once [`Operator::poll_ready`] is.
+    ///
+    /// # Errors
+    /// `IO`, `RESOURCE_EXHAUSTED`.
+    fn make_room(&mut self) -> Result<Progress> {
+        Ok(Progress::Done)
+    }
+
+    /// Gets ready for a barrier, as [`Operator::make_room`] does for rows.
+    ///
+    /// # Errors
+    /// As that.
+    fn prepare_freeze(&mut self) -> Result<Progress> {
+        Ok(Progress::Done)
+    }
+
+    /// For how many of the first rows of a batch the state is in memory. If for none, it is being fetched, and this is asked again
+    /// once [`Operator::poll_ready`] is.
+    ///
+    /// # Errors
+    /// As [`Operator::make_room`] and [`Operator::advance`].
+    fn fetch(&mut self, _input: usize, batch: &Batch, _out: &mut dyn Collector) -> Result<usize> {
+        Ok(batch.len())
+    }
+
+    /// Ready unless it waits for a disk.
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
+        Poll::Ready(())
     }
 
     /// Forgets some of the state whose time to live is over. Before rows and before barriers that is done until nothing is left, with
@@ -157,5 +215,67 @@ pub trait Operator {
     /// Rows that came behind the watermark so far.
     fn late_rows(&self) -> u64 {
         0
+    }
+
+    /// How much of [`Operator::state_bytes`] need not stay in memory.
+    fn spillable(&self) -> Spillable {
+        Spillable::default()
+    }
+
+    /// What it has on the disk.
+    fn spill_progress(&self) -> SpillProgress {
+        SpillProgress::default()
+    }
+}
+
+/// Which time makes an operator emit without a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// None.
+    Never,
+    /// The watermark.
+    EventTime,
+    /// The clock.
+    Clock,
+    /// The clock, and the end of all input.
+    ClockOrEnd,
+}
+
+/// An operator whose keys have nothing to do with one another. So any of them can be frozen, taken away, and restored to another
+/// such operator later, between its rows: that is how state is spilled ([`crate::spill`]).
+pub trait Keyed: Operator {
+    /// The columns of an input that are its key.
+    fn key_columns(&self, input: usize) -> &[usize];
+
+    /// Which time its [timers](Keyed::timers) are in.
+    fn timing(&self) -> Timing {
+        Timing::Never
+    }
+
+    /// Shows hashes of keys with a time at which it has something to do about them; none later than it must be.
+    fn timers(&self, _show: &mut dyn FnMut(u64, i64)) {}
+
+    /// After how long nothing is left of a key that gets no rows and has no timer; none: for good. Of one table, or of all.
+    fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
+        None
+    }
+
+    /// The table of each input, and whether its rows are only added to it without looking at those that are there; none: any row may
+    /// need all tables.
+    fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
+        None
+    }
+
+    /// Up to where its keys have been seen to.
+    fn released(&self) -> Option<Horizon> {
+        self.horizon()
+    }
+
+    /// As [`Operator::restored`], with what [`Keyed::released`] has answered.
+    ///
+    /// # Errors
+    /// As that.
+    fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
+        self.restored(horizon)
     }
 }

@@ -269,7 +269,7 @@ impl LocalJob {
         channel_bytes: usize,
         memory: Arc<MemoryBudget>,
     ) -> Result<Self> {
-        Self::start_all(deployment, factory, channel_bytes, memory, None).await
+        Self::start_paced(deployment, factory, channel_bytes, memory, None).await
     }
 
     /// The same, with subtasks that pause between their steps as a seed says: so what different channels bring comes in any order.
@@ -277,15 +277,6 @@ impl LocalJob {
     /// # Errors
     /// As [`LocalJob::start`].
     pub async fn start_paced(
-        deployment: &Deployment,
-        factory: &dyn ConnectorFactory,
-        channel_bytes: usize,
-        seed: Option<u64>,
-    ) -> Result<Self> {
-        Self::start_all(deployment, factory, channel_bytes, MemoryBudget::unlimited(), seed).await
-    }
-
-    async fn start_all(
         deployment: &Deployment,
         factory: &dyn ConnectorFactory,
         channel_bytes: usize,

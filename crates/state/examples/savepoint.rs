@@ -188,7 +188,9 @@ fn main() {
             disks.push(write_rate(directory.path(), bytes).unwrap());
             let part = |files| OperatorSnapshot { uid: "w".to_owned(), files, ..OperatorSnapshot::default() };
             let (started, first) = (Instant::now(), [part(vec![files[0].clone()])]);
-            StateReader::new(&store, &first, KeyRange::FULL, &uncounted()).for_each(|rows| drop(rows.unwrap()));
+            StateReader::open(&store, &first, KeyRange::FULL, &uncounted())
+                .unwrap()
+                .for_each(|rows| drop(rows.unwrap()));
             reads.push(started.elapsed());
             delete_files(&store, &files).unwrap();
             store.prepare().unwrap();

@@ -2,13 +2,15 @@
 //!
 //! - `tables`: the state of a running operator, in memory;
 //! - `format`: the files and manifests of snapshots, as `docs/state-format.md` specifies them;
-//! - `snapshot`: how state gets into them, and back.
+//! - `snapshot`: how state gets into them, and back;
+//! - `spill`: state that memory has no room for.
 //!
 //! Invariant: a snapshot's synchronous part copies handles, never rows; whatever is named by a manifest is on disk,
 //! checksummed, and was written once.
 
 mod format;
 mod snapshot;
+pub mod spill;
 mod tables;
 
 pub use format::file::{self, delete_files, write_tables, write_tables_while};
@@ -19,7 +21,7 @@ pub use snapshot::copies::{self, LocalCopies};
 pub use snapshot::horizon::Horizon;
 pub use snapshot::merge::{self, TableReader};
 pub use snapshot::restore::{self, RestoredRows, StateReader, read_state};
-pub use snapshot::runs::{self, Increment, Runs, write_increment};
+pub use snapshot::runs::{self, Increment, Runs, write_increment, write_spilled_increment};
 pub use snapshot::store::{self, LocalDirectory, open_directory, open_store};
 pub use snapshot::verify;
 pub use tables::changes::Since;

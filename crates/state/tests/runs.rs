@@ -164,7 +164,7 @@ impl Job {
         for index in 0..parallelism {
             let range = KeyRange::of_subtask(SubtaskIndex(index), Parallelism::new(parallelism).unwrap()).unwrap();
             let part = std::slice::from_ref(&part);
-            for state in StateReader::new(self.store().as_ref(), part, range, &uncounted()) {
+            for state in StateReader::open(self.store().as_ref(), part, range, &uncounted()).unwrap() {
                 let batch = state.unwrap().rows;
                 let numbers = batch.column(1).as_primitive::<Int64Type>();
                 let (texts, counts) = (batch.column(2).as_string::<i32>(), batch.column(3).as_primitive::<Int64Type>());

@@ -68,7 +68,7 @@ fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i
 /// What a subtask takes back.
 fn load(store: &dyn SnapshotStore, subtasks: &[OperatorSnapshot], range: KeyRange) -> Result<Rows, Error> {
     let mut rows = Rows::new();
-    for state in StateReader::new(store, subtasks, range, &uncounted()) {
+    for state in StateReader::open(store, subtasks, range, &uncounted()).unwrap() {
         let batch = state?.rows;
         let hashes = batch.column(0).as_primitive::<UInt64Type>();
         let texts = batch.column(2).as_string::<i32>();
@@ -250,7 +250,7 @@ fn whoever_takes_rows_in_as_they_come_holds_one_block_of_them_at_most() {
     let store = LocalDirectory::new(directory.path());
     let subtasks = write(&store, &sample(100_000), 1);
     let memory = Arc::new(Most::default());
-    let state = StateReader::new(&store, &subtasks, KeyRange::FULL, &(Arc::clone(&memory) as Memory));
+    let state = StateReader::open(&store, &subtasks, KeyRange::FULL, &(Arc::clone(&memory) as Memory)).unwrap();
     let blocks: Vec<u64> = state.map(|state| state.unwrap().rows.get_array_memory_size() as u64).collect();
     assert_eq!(blocks.len(), 4);
     assert_eq!(memory.most.load(Ordering::Relaxed), *blocks.iter().max().unwrap());

@@ -112,10 +112,34 @@ pub struct SubtaskProgress {
     pub watermark_ms: i64,
     /// State in memory.
     pub state_bytes: u64,
+    /// State that memory has no room for.
+    pub spill: SpillProgress,
     /// For a source, records that it has left to read for now; none: it cannot tell.
     pub lag: Option<u64>,
     /// For a source, splits that are behind or silent; of many, the worst.
     pub splits: Vec<SplitProgress>,
+}
+
+/// What lies on a TaskManager's disk of a subtask's state, and what that costs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpillProgress {
+    /// Bytes that lie there.
+    pub disk_bytes: u64,
+    /// Rows and timers that came while some state was there, …
+    pub lookups: u64,
+    /// … and those for whose keys it was read.
+    pub misses: u64,
+    /// Bytes that were read for them.
+    pub read_bytes: u64,
+}
+
+impl std::ops::AddAssign for SpillProgress {
+    fn add_assign(&mut self, other: Self) {
+        self.disk_bytes += other.disk_bytes;
+        self.lookups += other.lookups;
+        self.misses += other.misses;
+        self.read_bytes += other.read_bytes;
+    }
 }
 
 /// Where a split of a source stands.

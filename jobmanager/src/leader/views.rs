@@ -178,6 +178,7 @@ impl Leader {
                     late_rows: progress.map_or(0, |progress| progress.late_rows),
                     watermark_ms: progress.map_or(i64::MIN, |progress| progress.watermark_ms),
                     state_bytes: progress.map_or(0, |progress| progress.state_bytes),
+                    spill: progress.map(|progress| progress.spill.into()),
                     lag: progress.and_then(|progress| progress.lag),
                     splits: progress.iter().flat_map(|progress| &progress.splits).map(Into::into).collect(),
                 });

@@ -6,7 +6,7 @@ pub mod parts;
 
 use weir_types::control::{
     AddSplits, CancelAttempt, FinishAttempt, FromTaskManager, Registered, Registration, RetainSubtasks,
-    SnapshotDeclined, SnapshotOutcome, SplitProgress, SubtaskProgress, SubtaskStatus, TriggerBarrier,
+    SnapshotDeclined, SnapshotOutcome, SpillProgress, SplitProgress, SubtaskProgress, SubtaskStatus, TriggerBarrier,
 };
 use weir_types::deployment::SubtaskState;
 use weir_types::ids::{
@@ -76,7 +76,7 @@ impl TryFrom<pb::SubtaskStatus> for SubtaskStatus {
 
 impl From<&SubtaskProgress> for pb::SubtaskProgress {
     fn from(progress: &SubtaskProgress) -> Self {
-        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits } =
+        let SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, spill, lag, splits } =
             progress;
         Self {
             subtask: Some(subtask.into()),
@@ -85,9 +85,16 @@ impl From<&SubtaskProgress> for pb::SubtaskProgress {
             late_rows: *late_rows,
             watermark_ms: *watermark_ms,
             state_bytes: *state_bytes,
+            spill: Some((*spill).into()),
             lag: *lag,
             splits: splits.iter().map(Into::into).collect(),
         }
+    }
+}
+
+impl From<SpillProgress> for crate::pb::common::v1::SpillProgress {
+    fn from(SpillProgress { disk_bytes, lookups, misses, read_bytes }: SpillProgress) -> Self {
+        Self { disk_bytes, lookups, misses, read_bytes }
     }
 }
 
@@ -95,11 +102,23 @@ impl TryFrom<pb::SubtaskProgress> for SubtaskProgress {
     type Error = Error;
 
     fn try_from(progress: pb::SubtaskProgress) -> Result<Self> {
-        let pb::SubtaskProgress { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits } =
-            progress;
+        let pb::SubtaskProgress {
+            subtask,
+            rows_in,
+            rows_out,
+            late_rows,
+            watermark_ms,
+            state_bytes,
+            spill,
+            lag,
+            splits,
+        } = progress;
         let subtask = required("subtask", subtask)?.try_into()?;
         let splits = splits.into_iter().map(Into::into).collect();
-        Ok(Self { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, lag, splits })
+        let crate::pb::common::v1::SpillProgress { disk_bytes, lookups, misses, read_bytes } =
+            spill.unwrap_or_default();
+        let spill = SpillProgress { disk_bytes, lookups, misses, read_bytes };
+        Ok(Self { subtask, rows_in, rows_out, late_rows, watermark_ms, state_bytes, spill, lag, splits })
     }
 }
 

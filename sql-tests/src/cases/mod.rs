@@ -42,13 +42,15 @@ pub struct Way {
     pub parallelism: u32,
     /// Whether the job is killed on the way, and goes on from a checkpoint with one subtask less.
     pub is_killed: bool,
+    /// Whether there is no memory for state, which goes to the disk after every few rows.
+    pub spills: bool,
     /// Of the noise in the input.
     pub seed: u64,
 }
 
 impl Default for Way {
     fn default() -> Self {
-        Self { input: Input::Inserts, parallelism: 1, is_killed: false, seed: 0 }
+        Self { input: Input::Inserts, parallelism: 1, is_killed: false, spills: false, seed: 0 }
     }
 }
 
@@ -205,7 +207,13 @@ impl Run {
     }
 
     fn legs(&self) -> Vec<Leg> {
-        let Way { parallelism, is_killed, .. } = self.way;
+        let Way { parallelism, is_killed, spills, .. } = self.way;
+        if spills {
+            // A barrier cuts a batch, so that keys are spilled and come back between the few rows that there are.
+            let first = Leg::killed_at(parallelism, 12).with_checkpoints(&[2, 3, 5, 8]);
+            let second = Leg::to_the_end(parallelism.saturating_sub(1).max(1)).with_checkpoints(&[11, 15]);
+            return [first, second].into_iter().skip((!is_killed).into()).map(|leg| leg.with_memory(0)).collect();
+        }
         match is_killed {
             false => vec![Leg::to_the_end(parallelism)],
             true => vec![

@@ -60,10 +60,16 @@ fn queries_are_answered_alike_over_rows_that_come_once() {
 
 #[test]
 fn queries_are_answered_alike_over_rows_that_change() {
-    check_all("queries", &[Way { input: Input::Changes, parallelism: 3, is_killed: false, seed: 1 }]);
+    check_all("queries", &[Way { input: Input::Changes, parallelism: 3, is_killed: false, spills: false, seed: 1 }]);
 }
 
 #[test]
 fn queries_are_answered_alike_over_rows_of_which_newer_versions_come() {
-    check_all("queries", &[Way { input: Input::Versions, parallelism: 3, is_killed: true, seed: 2 }]);
+    check_all("queries", &[Way { input: Input::Versions, parallelism: 3, is_killed: true, spills: false, seed: 2 }]);
+}
+
+#[test]
+fn queries_are_answered_alike_without_memory_for_state() {
+    let spilling = Way { parallelism: 2, is_killed: true, spills: true, ..Way::default() };
+    check_all("queries", &[spilling, Way { input: Input::Changes, seed: 3, ..spilling }]);
 }

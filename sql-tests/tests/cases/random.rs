@@ -17,7 +17,8 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
     for seed in (first..first + count).step_by(QUERIES as usize) {
         let (directory, round) = (tempfile::tempdir().expect("a directory"), seed / QUERIES);
         let input = [Input::Inserts, Input::Changes, Input::Versions][(round % 3) as usize];
-        let way = Way { input, parallelism: 1 + (round % 2) as u32 * 2, is_killed: false, seed };
+        let way =
+            Way { input, parallelism: 1 + (round % 2) as u32 * 2, is_killed: false, spills: round % 5 == 1, seed };
         let (mut statements, mut declarations) = (Vec::new(), String::new());
         for (number, (name, columns)) in random::TABLES.iter().enumerate() {
             let path = directory.path().join(format!("{name}.jsonl"));

@@ -31,6 +31,12 @@ fn check(columns: &str, query: &str, expected: &str) {
             Leg::stopped_at(3, 2_000).with_checkpoints(&[1_500]),
             Leg::to_the_end(1).with_checkpoints(&[2_500]),
         ],
+        // State is on the disk, then all fits, then it is on the disk again.
+        vec![
+            Leg::killed_at(2, 1_500).with_checkpoints(&[300, 500, 1_000]).with_memory(0),
+            Leg::stopped_at(3, 2_000).with_checkpoints(&[1_500]),
+            Leg::to_the_end(1).with_checkpoints(&[2_500]).with_memory(20_000),
+        ],
         // The checkpoint is behind the end of all input.
         vec![Leg::killed_at(2, u64::MAX).with_checkpoints(&[u64::MAX]), Leg::to_the_end(3)],
     ];

@@ -2,6 +2,7 @@
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 
+mod beyond_memory;
 mod computed;
 mod firsts;
 mod generated;
@@ -9,6 +10,7 @@ mod moves;
 mod nexmark;
 mod processes;
 mod settled;
+mod spilled;
 mod statements;
 mod tables;
 mod tpc;

@@ -1,5 +1,5 @@
 //! Every Nexmark query against an independent computation: from beginning to end, and with checkpoints, a crash and a stop
-//! in between, each time at another parallelism.
+//! in between, each time at another parallelism; and so again with hardly any memory for state.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -192,6 +192,8 @@ fn check(name: &str) {
         Leg::to_the_end(1).with_checkpoints(&[8_000, 9_000]),
     ];
     fixture.check("print", &rest);
+    let spilling = rest.into_iter().zip([0, 100_000, 0]).map(|(leg, memory)| leg.with_memory(memory));
+    fixture.check("print", &spilling.collect::<Vec<_>>());
     fixture.directory.close().expect("a directory that can be removed");
 }
 

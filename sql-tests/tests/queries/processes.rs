@@ -92,7 +92,7 @@ pub(crate) async fn finished(cluster: &Cluster, job: &str) {
 }
 
 /// Kills a TaskManager that runs the job, and waits until a later attempt has completed a checkpoint of its own.
-async fn restarted(cluster: &mut Cluster, job: &str, before: &JobDetail) {
+pub(crate) async fn restarted(cluster: &mut Cluster, job: &str, before: &JobDetail) {
     let attempt = |detail: &JobDetail| detail.summary.as_ref().map_or(0, |job| job.attempt);
     let victim = before.chains[0].subtasks[0].task_manager_id.clone();
     cluster.kill(&victim);

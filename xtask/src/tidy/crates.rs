@@ -131,6 +131,7 @@ const MAY_LINK: [(&str, &[&str]); 30] = [
             "weir-connector-control",
             "weir-coordination",
             "weir-sql",
+            "weir-state",
             "weir-dataflow",
             "weir-connectors",
         ],

@@ -13,9 +13,10 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
+use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 use weir_types::ids::{BarrierId, OperatorUid};
 use weir_types::{Error, Result};
@@ -104,8 +105,21 @@ impl Node {
         self.give(rows, flow)
     }
 
-    /// Gives the operator rows, as many as it takes at once, unless it has first to forget more state than it can in one step.
+    /// Gives the operator rows, as many as it takes at once, unless their state is on the disk, or it has first to forget more than
+    /// it can in one step.
     fn give(&mut self, mut rows: Arrival, flow: &mut Flow<'_>) -> Result<()> {
+        if let Stage::Operator(operator) = &mut self.stage {
+            let mut out = Emitter::in_time(&mut self.links, flow);
+            let fetched = guarded(|| operator.fetch(rows.input, &rows.batch, &mut out));
+            let ready = fetched.map_err(|error| if out.failed_below { error } else { named(&self.name, error) })?;
+            if ready < rows.batch.len() {
+                self.waiting.push_front(Arrival { batch: rows.batch.slice(ready, rows.batch.len() - ready), ..rows });
+                if ready == 0 {
+                    return self.account_state();
+                }
+                rows.batch = rows.batch.slice(0, ready);
+            }
+        }
         if let Stage::Operator(operator) = &mut self.stage
             && operator.forget_old().map_err(|error| named(&self.name, error))? == Progress::More
         {
@@ -154,21 +168,17 @@ impl Node {
         next.map_or(Ok(()), |rows| self.give(rows, flow))
     }
 
-    /// One step of forgetting what is too old, here and behind.
-    fn forget_old(&mut self) -> Result<Progress> {
-        let mut progress = Progress::Done;
+    /// Whether it and all behind it wait for no disk.
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if let Stage::Operator(operator) = &mut self.stage {
-            progress = operator.forget_old().map_err(|error| named(&self.name, error))?;
-            self.account_state()?;
+            ready!(operator.poll_ready(cx));
         }
         for (_, link) in &mut self.links {
-            if let Link::Node(node) = link
-                && node.forget_old()? == Progress::More
-            {
-                progress = Progress::More;
+            if let Link::Node(node) = link {
+                ready!(node.poll_ready(cx));
             }
         }
-        Ok(progress)
+        Poll::Ready(())
     }
 
     fn perform(&mut self, task: Task, flow: &mut Flow<'_>) -> Result<()> {
@@ -198,7 +208,8 @@ impl Node {
     }
 
     fn account_state(&mut self) -> Result<()> {
-        self.account.set(self.state_bytes())
+        let Stage::Operator(operator) = &self.stage else { return Ok(()) };
+        self.account.set_spillable(operator.state_bytes(), operator.spillable())
     }
 
     fn advance(&mut self, watermark: Watermark, flow: &mut Flow<'_>) -> Result<Progress> {
@@ -385,6 +396,8 @@ pub struct ChainTotals {
     pub state_bytes: u64,
     /// Rows that came behind the watermark.
     pub late_rows: u64,
+    /// State on the disk.
+    pub spill: SpillProgress,
 }
 
 /// The operators of one subtask and the exchanges behind them.
@@ -429,14 +442,6 @@ impl OperatorChain {
         self.step(now, |root, flow| root.advance(watermark, flow))
     }
 
-    /// Forgets some of the state whose time to live is over; a barrier has to wait while it answers [`Progress::More`].
-    ///
-    /// # Errors
-    /// Any operator's, with its name.
-    pub fn forget_old(&mut self) -> Result<Progress> {
-        self.root.forget_old()
-    }
-
     /// When an operator wants to hear of the clock next, in milliseconds since the epoch.
     pub fn timer_ms(&self) -> Option<i64> {
         self.root.timer_ms()
@@ -466,12 +471,13 @@ impl OperatorChain {
         Ok(if self.root.is_busy() { Progress::More } else { progress })
     }
 
-    /// Waits until all exchanges and sinks have room. Cancel safe.
+    /// Waits until all exchanges and sinks have room, and no operator waits for a disk. Cancel safe.
     ///
     /// # Errors
     /// If a receiver is gone or a sink cannot go on.
     pub async fn room(&mut self) -> Result<()> {
         poll_fn(|cx| self.outputs.poll_room(cx)).await?;
+        poll_fn(|cx| self.root.poll_ready(cx)).await;
         self.sinks_ready().await
     }
 
@@ -552,6 +558,7 @@ impl OperatorChain {
             if let Stage::Operator(operator) = stage {
                 totals.state_bytes += operator.state_bytes();
                 totals.late_rows += operator.late_rows();
+                totals.spill += operator.spill_progress();
             }
             Ok(())
         });

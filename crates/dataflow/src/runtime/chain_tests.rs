@@ -126,7 +126,7 @@ fn rows_leave_through_the_output_that_they_were_emitted_to() {
     assert_eq!(fixture.received(0), ["rows [(1, 0)]"]);
     assert_eq!(fixture.received(1), ["rows [(-1, 0)]"]);
     assert_eq!(fixture.chain.rows_out(), 2);
-    assert_eq!(fixture.chain.totals(), ChainTotals { state_bytes: 200, late_rows: 2 });
+    assert_eq!(fixture.chain.totals(), ChainTotals { state_bytes: 200, late_rows: 2, ..ChainTotals::default() });
     assert_eq!(fixture.memory.used(), 200, "state is accounted for");
 }
 

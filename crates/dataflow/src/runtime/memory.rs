@@ -3,6 +3,8 @@
 //! Invariant: what an account holds is counted until it is changed or the account is dropped. Exceeding the budget is an
 //! error that names the operator; the operating system's killer never has to tell.
 //!
+//! State that can be [spilled](crate::spill) is not held against anybody: it is about to go.
+//!
 //! Snapshots give way: what they hold beside the state is counted apart. Where all of it together does not fit, the snapshots
 //! under way are declined, and state and channels may have the whole budget; a snapshot never breaks the job.
 
@@ -11,13 +13,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 use weir_state::memory::SnapshotMemory;
+use weir_state::spill::key_too_large;
 use weir_types::{Code, Error, Result};
+
+use crate::operator::Spillable;
+use crate::runtime::chain::named;
+use crate::runtime::spill::SpillSpace;
 
 /// A limit that all subtasks and channels of one TaskManager share.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit: u64,
     used: AtomicU64,
+    /// What of that can be moved to the disk, …
+    spillable: AtomicU64,
+    /// … and where.
+    spill: Option<Arc<SpillSpace>>,
     /// What snapshots hold beside that.
     snapshots: AtomicU64,
     /// Told when not all of it fits.
@@ -25,9 +36,24 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes.
+    /// A budget of so many bytes, which all state has to fit into.
     pub fn new(limit: u64) -> Arc<Self> {
-        Arc::new(Self { limit, used: AtomicU64::new(0), snapshots: AtomicU64::new(0), crowded: Notify::new() })
+        Self::with(limit, None)
+    }
+
+    /// The same, where state by key goes to a disk.
+    pub fn spilling(limit: u64, spill: SpillSpace) -> Arc<Self> {
+        Self::with(limit, Some(Arc::new(spill)))
+    }
+
+    fn with(limit: u64, spill: Option<Arc<SpillSpace>>) -> Arc<Self> {
+        let (used, spillable, snapshots, crowded) = Default::default();
+        Arc::new(Self { limit, used, spillable, spill, snapshots, crowded })
+    }
+
+    /// Where state goes that there is no room for.
+    pub fn spill(&self) -> Option<&Arc<SpillSpace>> {
+        self.spill.as_ref()
     }
 
     /// A budget without a limit, which still counts.
@@ -50,7 +76,8 @@ impl MemoryBudget {
         self.snapshots.load(Ordering::Relaxed)
     }
 
-    fn is_crowded(&self) -> bool {
+    /// Whether snapshots do not fit beside the rest.
+    pub(crate) fn is_crowded(&self) -> bool {
         self.used().saturating_add(self.used_by_snapshots()) > self.limit
     }
 
@@ -79,12 +106,13 @@ pub struct MemoryAccount {
     budget: Arc<MemoryBudget>,
     operator: String,
     held: u64,
+    spillable: u64,
 }
 
 impl MemoryAccount {
     /// An account that holds nothing yet.
     pub fn new(budget: Arc<MemoryBudget>, operator: impl Into<String>) -> Self {
-        Self { budget, operator: operator.into(), held: 0 }
+        Self { budget, operator: operator.into(), held: 0, spillable: 0 }
     }
 
     /// Sets what the operator holds.
@@ -92,27 +120,40 @@ impl MemoryAccount {
     /// # Errors
     /// `RESOURCE_EXHAUSTED` if more is held than before and the budget is exceeded by it.
     pub fn set(&mut self, bytes: u64) -> Result<()> {
-        let grown = bytes > self.held;
-        if bytes == self.held {
+        self.set_spillable(bytes, Spillable::default())
+    }
+
+    /// The same for an operator that can move some of it to the disk.
+    ///
+    /// # Errors
+    /// `RESOURCE_EXHAUSTED` if more has to stay than before and the budget is exceeded by what has to.
+    pub fn set_spillable(&mut self, bytes: u64, spillable: Spillable) -> Result<()> {
+        if (bytes, spillable.bytes) == (self.held, self.spillable) {
             return Ok(());
         }
-        // In one step: what is held already is not counted twice meanwhile.
-        if grown {
+        let grown = bytes.saturating_sub(spillable.bytes) > self.held.saturating_sub(self.spillable);
+        // In one step each: what is held already is not counted twice meanwhile. Nor does more ever seem to have to stay than does.
+        self.budget.spillable.fetch_add(spillable.bytes.saturating_sub(self.spillable), Ordering::Relaxed);
+        if bytes > self.held {
             self.budget.add(bytes - self.held)
         } else {
             self.budget.sub(self.held - bytes)
         }
-        self.held = bytes;
+        self.budget.spillable.fetch_sub(self.spillable.saturating_sub(spillable.bytes), Ordering::Relaxed);
+        (self.held, self.spillable) = (bytes, spillable.bytes);
         let (used, limit) = (self.budget.used(), self.budget.limit);
-        if grown && used > limit {
-            return Err(Error::new(
+        if !grown || used.saturating_sub(self.budget.spillable.load(Ordering::Relaxed)) <= limit {
+            return Ok(());
+        }
+        let error = match spillable.large_key {
+            Some(hash) => named(&self.operator, key_too_large(hash, limit)),
+            None => Error::new(
                 Code::ResourceExhausted,
                 format!("operator {} exceeds the TaskManager's memory budget", self.operator),
             )
-            .with_detail(format!("it holds {bytes} bytes; {used} of {limit} bytes are in use"))
-            .with_hint("Raise the TaskManager's memory budget, or the job's parallelism over more TaskManagers."));
-        }
-        Ok(())
+            .with_hint("Raise the TaskManager's memory budget, or the job's parallelism over more TaskManagers."),
+        };
+        Err(error.with_detail(format!("it holds {bytes} bytes; {used} of {limit} bytes are in use")))
     }
 }
 
@@ -178,6 +219,7 @@ impl SnapshotMemory for SnapshotAccount {
 impl Drop for MemoryAccount {
     fn drop(&mut self) {
         self.budget.sub(self.held);
+        self.budget.spillable.fetch_sub(self.spillable, Ordering::Relaxed);
     }
 }
 

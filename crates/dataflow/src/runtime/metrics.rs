@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use tokio::time::Instant;
-use weir_types::control::SubtaskProgress;
+use weir_types::control::{SpillProgress, SubtaskProgress};
 use weir_types::ids::SubtaskId;
 
 use crate::runtime::split_metrics::SplitsMetrics;
@@ -25,6 +25,8 @@ pub struct SubtaskMetrics {
     pub watermark_ms: AtomicI64,
     /// State in memory.
     pub state_bytes: AtomicU64,
+    /// State on the disk: see [`SpillProgress`], in the order of its fields.
+    spill: [AtomicU64; 4],
     /// Time spent processing, in microseconds.
     pub busy_us: AtomicU64,
     /// Time spent waiting for room downstream, in microseconds.
@@ -41,6 +43,7 @@ impl Default for SubtaskMetrics {
             splits: SplitsMetrics::default(),
             watermark_ms: AtomicI64::new(i64::MIN),
             state_bytes: AtomicU64::new(0),
+            spill: Default::default(),
             busy_us: AtomicU64::new(0),
             backpressured_us: AtomicU64::new(0),
         }
@@ -48,8 +51,15 @@ impl Default for SubtaskMetrics {
 }
 
 impl SubtaskMetrics {
+    pub(crate) fn set_spill(&self, SpillProgress { disk_bytes, lookups, misses, read_bytes }: SpillProgress) {
+        let counters = self.spill.iter().zip([disk_bytes, lookups, misses, read_bytes]);
+        counters.for_each(|(counter, count)| counter.store(count, Ordering::Relaxed));
+    }
+
     /// What a heartbeat says about the subtask.
     pub fn progress(&self, subtask: SubtaskId) -> SubtaskProgress {
+        let [disk_bytes, lookups, misses, read_bytes] =
+            self.spill.each_ref().map(|count| count.load(Ordering::Relaxed));
         SubtaskProgress {
             subtask,
             rows_in: self.rows_in.load(Ordering::Relaxed),
@@ -57,6 +67,7 @@ impl SubtaskMetrics {
             late_rows: self.late_rows.load(Ordering::Relaxed),
             watermark_ms: self.watermark_ms.load(Ordering::Relaxed),
             state_bytes: self.state_bytes.load(Ordering::Relaxed),
+            spill: SpillProgress { disk_bytes, lookups, misses, read_bytes },
             lag: Some(self.lag.load(Ordering::Relaxed)).filter(|lag| *lag != u64::MAX),
             splits: self.splits.noteworthy(Instant::now()),
         }

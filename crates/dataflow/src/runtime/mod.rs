@@ -10,5 +10,6 @@ pub mod memory;
 pub mod metrics;
 pub mod plan;
 pub mod source_reader;
+pub mod spill;
 mod split_metrics;
 pub mod subtask;

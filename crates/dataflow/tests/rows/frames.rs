@@ -47,7 +47,7 @@ fn subtasks(calls: &[Call], order: &[SortColumn], frame: Frame) -> (Subtasks, Fo
         OverSpec { keys: vec![KEY], order: order.to_vec(), frame, aggregates: calls.iter().map(call).collect(), mode };
     let output =
         output_schema((0..).zip(calls).map(|(index, call)| Field::new(format!("r{index}"), call.2.clone(), true)));
-    let make = move |range| build(&spec, &input_schema(), output.clone(), range, &StateTtl::default()).unwrap();
+    let make = move |range| build(&spec, &input_schema(), output.clone(), range, &StateTtl::default()).unwrap() as _;
     (Subtasks::new(make, &[KEY], 2), Folded { update_before: true, upsert_key: Some(vec![ID]), ..Folded::default() })
 }
 

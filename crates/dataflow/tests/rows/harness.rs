@@ -226,7 +226,7 @@ impl Subtasks {
             write_tables(tables, &store, &format!("t{index}")).unwrap()
         });
         let parts = [part(files.collect(), 0)];
-        let state = StateReader::new(&store, &parts, KeyRange::FULL, &uncounted()).map(Result::unwrap);
+        let state = StateReader::open(&store, &parts, KeyRange::FULL, &uncounted()).unwrap().map(Result::unwrap);
         state.map(|state| (state.table, state.rows.schema())).collect()
     }
 

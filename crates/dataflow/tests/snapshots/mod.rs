@@ -59,7 +59,7 @@ pub(crate) fn restore(
     parts: &[OperatorSnapshot],
     range: KeyRange,
 ) -> Result<()> {
-    StateReader::new(store, parts, range, &uncounted()).try_for_each(|state| operator.restore(state?))?;
+    StateReader::open(store, parts, range, &uncounted())?.try_for_each(|state| operator.restore(state?))?;
     operator.restored(Horizon::restored(parts, range))
 }
 

@@ -576,7 +576,7 @@ fn restore_as(
     column: &dyn Fn(&Field) -> Field,
 ) -> Result<()> {
     let parts = std::slice::from_ref(part);
-    for state in StateReader::new(store, parts, KeyRange::FULL, &uncounted()) {
+    for state in StateReader::open(store, parts, KeyRange::FULL, &uncounted()).unwrap() {
         let mut state = state?;
         let fields: Vec<Field> = state.rows.schema().fields().iter().map(|field| column(field)).collect();
         state.rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), state.rows.columns().to_vec()).unwrap();

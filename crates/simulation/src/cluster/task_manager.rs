@@ -104,6 +104,7 @@ impl TaskManager {
             late_rows: 0,
             watermark_ms: i64::MIN,
             state_bytes: 0,
+            spill: Default::default(),
             lag: None,
             splits: Vec::new(),
         };

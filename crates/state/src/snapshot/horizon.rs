@@ -46,6 +46,12 @@ impl Horizon {
         self.ended
     }
 
+    /// The same for rows that were taken in after a restore, whatever had ended before it.
+    #[must_use]
+    pub fn going_on(self) -> Self {
+        Self { ended: false, ..self }
+    }
+
     /// For all keys.
     pub fn least_ms(&self) -> i64 {
         self.least_ms

@@ -2,7 +2,8 @@
 //!
 //! Rows come in the order of their key hashes, a batch of about a block's size at a time. Of the files of one subtask, a later
 //! one replaces the rows of the same key and map key in earlier ones, and takes out those that it holds tombstones for; rows of
-//! segments that have gone since are left out. Of each file only the blocks are read that overlap the key range, one at a time.
+//! segments that have gone since are left out. A tombstone of nothing but a hash takes out all earlier rows of that hash.
+//! Of each file only the blocks are read that overlap the key range, one at a time.
 //!
 //! Invariant: two subtasks never have rows of the same key, so that only files of one subtask replace one another.
 
@@ -51,6 +52,8 @@ pub struct TableReader {
     identity: Identity,
     /// Files with rows left. Before the first batch nothing of a file but its ends has been read.
     cursors: Vec<Cursor>,
+    /// The other files.
+    spent: Vec<Cursor>,
     /// Rows that come next, …
     picked: Picked,
     /// … and then the rest of these.
@@ -92,7 +95,15 @@ impl TableReader {
                 return Err(other_columns(cursor.file.name()));
             }
         }
-        Ok(Some(Self { schema, wanted: None, identity, cursors, picked: Picked::default(), group: None }))
+        Ok(Some(Self {
+            schema,
+            wanted: None,
+            identity,
+            cursors,
+            spent: Vec::new(),
+            picked: Picked::default(),
+            group: None,
+        }))
     }
 
     /// The same rows with these columns only; others are read only where they are needed to merge. To be called before the
@@ -116,6 +127,16 @@ impl TableReader {
             self.cursors.into_iter().map(|cursor| if cursor.deletes { Ok(cursor) } else { cursor.project(&read) });
         self.cursors = cursors.collect::<Result<_>>()?;
         Ok(self)
+    }
+
+    /// Reads the rows of one hash from now on, whatever was read before.
+    pub fn seek(&mut self, hash: u64) {
+        self.cursors.append(&mut self.spent);
+        (self.picked, self.group) = (Picked::default(), None);
+        for cursor in &mut self.cursors {
+            cursor.block = cursor.file.blocks().partition_point(|block| block.hashes.end() < hash);
+            (cursor.range, cursor.loaded) = (KeyRange::new(hash, hash).unwrap_or(cursor.range), None);
+        }
     }
 
     /// The columns: the key hash, then what the operator wrote.
@@ -153,7 +174,7 @@ impl TableReader {
                 known &= self.cursors[holder].load()?;
             }
             if !known {
-                self.cursors.retain(|cursor| cursor.head().is_some());
+                self.spent.extend(self.cursors.extract_if(.., |cursor| cursor.head().is_none()));
             } else if let [lone] = holders[..] {
                 if picked.blocks.is_empty()
                     && let Some(block) = self.cursors[lone].take_block(bound)
@@ -191,13 +212,13 @@ impl TableReader {
 
     /// Takes the next rows of a hash that several files have, and answers what is left of them when there is a whole block.
     fn take_group(&mut self, mut group: Group, picked: &mut Picked) -> Result<Option<Group>> {
-        let Group { hash, holders, place, part, seen, own, bytes } = &mut group;
+        let Group { hash, holders, place, part, seen, own, is_erased, bytes } = &mut group;
         let hash = *hash;
         while let Some(&holder) = holders.get(*place) {
             let cursor = &mut self.cursors[holder];
             if part.replace(cursor.place.0) != Some(cursor.place.0) {
                 seen.clear();
-                *bytes = 0;
+                (*is_erased, *bytes) = (false, 0);
             }
             let older_follow = holders.get(*place + 1).is_some();
             while cursor.head() == Some(hash) {
@@ -209,9 +230,17 @@ impl TableReader {
                     continue;
                 };
                 let end = loaded.end_of(hash);
+                if *is_erased || cursor.identity.is_empty() && cursor.deletes {
+                    (*is_erased, loaded.position) = (true, end);
+                    continue;
+                }
                 // Tombstones have other columns, and give no rows.
                 let slot = if cursor.deletes { 0 } else { picked.slot(loaded) };
-                if older_follow || !seen.is_empty() {
+                if cursor.identity.is_empty() && older_follow {
+                    // Nothing tells rows of a hash apart, as with such tombstones while they are merged.
+                    (loaded.position..end).for_each(|row| picked.push(slot, row));
+                    *is_erased = true;
+                } else if older_follow || !seen.is_empty() {
                     let identities = loaded.identities(&self.identity)?;
                     for row in loaded.position..end {
                         let identity = identities.row(row);
@@ -248,6 +277,8 @@ struct Group {
     seen: HashSet<Box<[u8]>>,
     /// … and those of the file that is being read.
     own: Vec<Box<[u8]>>,
+    /// Newer files have something to say about all rows.
+    is_erased: bool,
     /// What both take.
     bytes: usize,
 }
@@ -290,9 +321,9 @@ impl Identity {
         fields.map(|field| (columns::id(field).to_owned(), field.data_type().clone())).collect()
     }
 
-    /// Whether a file's rows are told apart by the same columns.
+    /// Whether a file's tombstones are of the same columns, or of whole hashes.
     fn is_of(&self, schema: &Schema) -> bool {
-        Self::columns(schema) == self.columns
+        schema.fields().len() == 1 || Self::columns(schema) == self.columns
     }
 }
 
@@ -354,7 +385,8 @@ impl Cursor {
 
     fn next_block(&self) -> Option<(usize, &StateBlock)> {
         let blocks = self.file.blocks().iter().enumerate().skip(self.block);
-        blocks.into_iter().find(|(_, block)| block.hashes.overlaps(self.range))
+        let mut blocks = blocks.take_while(|(_, block)| block.hashes.start() <= self.range.end());
+        blocks.find(|(_, block)| block.hashes.overlaps(self.range))
     }
 
     /// Reads the next block if all rows of the last one are taken. Answers whether it was read before: else the next hash
@@ -389,6 +421,10 @@ impl Cursor {
         let inside = range.contains(first) && range.contains(last);
         if inside && self.live_from.is_none() {
             return Ok(batch);
+        }
+        if self.live_from.is_none() {
+            let start = hashes.partition_point(|hash| *hash < range.start());
+            return Ok(batch.slice(start, hashes.partition_point(|hash| *hash <= range.end()) - start));
         }
         let mut lives: Vec<bool> = hashes.iter().map(|&hash| range.contains(hash)).collect();
         if let Some((column, live_from)) = self.live_from {

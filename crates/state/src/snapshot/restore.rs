@@ -6,10 +6,13 @@
 //! Rows come a batch at a time, so that whoever takes them in never has the state in memory twice: beside it lie no
 //! more than the blocks that are being merged, and the batches that are not taken in yet. They are counted as what
 //! snapshots hold, to which state never gives way: what fitted when the snapshot was taken can be restored.
+//!
+//! All tables are read side by side, a stretch of hashes at a time. So keys are whole long before the state is, and can be worked
+//! on, or spilled.
 
-use std::vec;
-
-use arrow::array::RecordBatch;
+use arrow::array::{AsArray, RecordBatch};
+use arrow::compute::filter_record_batch;
+use arrow::datatypes::UInt64Type;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
@@ -20,6 +23,7 @@ use crate::snapshot::horizon::Horizon;
 use crate::snapshot::merge::{TableReader, table_names};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::memory::{Held, Memory};
+use crate::tables::values::arrow_error;
 
 /// Some rows of an operator's state.
 #[derive(Debug)]
@@ -28,82 +32,159 @@ pub struct RestoredRows {
     pub horizon: Horizon,
     /// The table that they are of.
     pub table: String,
-    /// Columns: the key hash, by which the rows of a table are sorted, then what the operator wrote. Never empty.
+    /// Columns: the key hash, then what the operator wrote. Never empty.
     pub rows: RecordBatch,
-    _held: Held,
+    /// With these, all rows up to this hash have come, and no other.
+    pub completes: Option<u64>,
+    _held: Option<Held>,
 }
 
-/// One operator's state, cut to the subtask's key range: an iterator that reads as it goes on. The rows of [`GROUPS`]
+impl RestoredRows {
+    pub(crate) fn uncounted(horizon: Horizon, table: String, rows: RecordBatch) -> Self {
+        Self { horizon, table, rows, completes: None, _held: None }
+    }
+
+    /// The hash of each row's key.
+    pub fn hashes(&self) -> &[u64] {
+        hashes(&self.rows)
+    }
+
+    /// Those of the rows whose hashes are wanted, if there are any.
+    ///
+    /// # Errors
+    /// `INTERNAL`.
+    pub fn only(self, wanted: impl Fn(u64) -> bool) -> Result<Option<Self>> {
+        let wanted = self.hashes().iter().map(|hash| wanted(*hash)).collect::<Vec<bool>>().into();
+        let rows =
+            filter_record_batch(&self.rows, &wanted).map_err(|error| arrow_error("could not cut state", &error))?;
+        Ok((rows.num_rows() > 0).then_some(Self { rows, ..self }))
+    }
+}
+
+fn hashes(rows: &RecordBatch) -> &[u64] {
+    rows.column(0).as_primitive::<UInt64Type>().values()
+}
+
+/// One operator's state, cut to the subtask's key range: an iterator that reads as it goes on. Of each hash, the rows of [`GROUPS`]
 /// come first; after an error it has ended.
-pub struct StateReader<'s> {
-    directory: &'s dyn SnapshotStore,
-    subtasks: &'s [OperatorSnapshot],
-    range: KeyRange,
+pub struct StateReader {
     horizon: Horizon,
-    /// The tables that follow …
-    tables: vec::IntoIter<&'s str>,
-    /// … and the one that is being read.
-    open: Option<(&'s str, TableReader)>,
+    tables: Vec<Table>,
+    /// The last hash of the stretch that is being read, and the table whose turn it is.
+    stretch: Option<(u64, usize)>,
+    /// What comes next, with the last hash of its stretch.
+    ahead: Option<(RestoredRows, u64)>,
     memory: Memory,
-    /// What its reader holds.
+    /// What the tables' readers hold.
     held: Held,
 }
 
-impl<'s> StateReader<'s> {
-    /// Reads the state of one operator: `subtasks` is what each of its former subtasks contributed, `directory` the
+struct Table {
+    name: String,
+    reader: TableReader,
+    /// What is left of the batch that was read last.
+    rows: Option<RecordBatch>,
+}
+
+impl Table {
+    /// The next rows, which stay here.
+    fn peek(&mut self) -> Result<Option<&RecordBatch>> {
+        if self.rows.is_none() {
+            self.rows = self.reader.next().transpose()?;
+        }
+        Ok(self.rows.as_ref())
+    }
+
+    /// Some of the rows up to a hash, if any are left.
+    fn take_until(&mut self, last: u64) -> Result<Option<RecordBatch>> {
+        let Some(rows) = self.peek()?.cloned() else { return Ok(None) };
+        let (some, all) = (hashes(&rows).partition_point(|hash| *hash <= last), rows.num_rows());
+        self.rows = (some < all).then(|| rows.slice(some, all - some));
+        Ok((some > 0).then(|| rows.slice(0, some)))
+    }
+}
+
+impl StateReader {
+    /// Opens the state of one operator: `subtasks` is what each of its former subtasks contributed, `directory` the
     /// snapshot's. What lies in memory is counted in `memory`.
-    pub fn new(
-        directory: &'s dyn SnapshotStore,
-        subtasks: &'s [OperatorSnapshot],
+    ///
+    /// # Errors
+    /// Those of [`TableReader::open`].
+    pub fn open(
+        directory: &dyn SnapshotStore,
+        subtasks: &[OperatorSnapshot],
         range: KeyRange,
         memory: &Memory,
-    ) -> Self {
-        let mut tables: Vec<&str> = table_names(subtasks).into_iter().collect();
-        tables.sort_by_key(|table| *table != GROUPS);
-        Self {
-            directory,
-            subtasks,
-            range,
-            horizon: Horizon::restored(subtasks, range),
-            tables: tables.into_iter(),
-            open: None,
-            memory: Memory::clone(memory),
-            held: Held::new(memory, 0),
+    ) -> Result<Self> {
+        let mut names: Vec<&str> = table_names(subtasks).into_iter().collect();
+        names.sort_by_key(|name| *name != GROUPS);
+        let mut tables = Vec::new();
+        for name in names {
+            let reader = TableReader::open(directory, subtasks, name, range)?;
+            tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None }));
+        }
+        let (horizon, held) = (Horizon::restored(subtasks, range), Held::new(memory, 0));
+        Ok(Self { horizon, tables, stretch: None, ahead: None, memory: Memory::clone(memory), held })
+    }
+
+    /// Reads the rows of one hash from now on, whatever was read before.
+    pub fn seek(&mut self, hash: u64) {
+        (self.stretch, self.ahead) = (None, None);
+        for table in &mut self.tables {
+            table.rows = None;
+            table.reader.seek(hash);
         }
     }
 
     fn next_rows(&mut self) -> Result<Option<RestoredRows>> {
+        let next = match self.ahead.take() {
+            None => self.read()?,
+            ahead => ahead,
+        };
+        let Some((mut rows, last)) = next else { return Ok(None) };
+        self.ahead = self.read()?;
+        rows.completes = match &self.ahead {
+            None => Some(u64::MAX),
+            Some((_, next)) => Some(last).filter(|last| last != next),
+        };
+        Ok(Some(rows))
+    }
+
+    fn read(&mut self) -> Result<Option<(RestoredRows, u64)>> {
         loop {
-            if let Some((table, reader)) = &mut self.open {
-                let rows = reader.next().transpose()?;
-                self.held.count(reader.bytes());
-                if let Some(rows) = rows {
-                    let held = Held::new(&self.memory, rows.get_array_memory_size());
-                    return Ok(Some(RestoredRows {
-                        horizon: self.horizon.clone(),
-                        table: (*table).to_owned(),
-                        rows,
-                        _held: held,
-                    }));
+            let (last, turn) = match self.stretch.filter(|(_, turn)| *turn < self.tables.len()) {
+                Some(stretch) => stretch,
+                None => {
+                    // No table has to be read further than it is.
+                    let mut ends = Vec::new();
+                    for table in &mut self.tables {
+                        ends.extend(table.peek()?.and_then(|rows| hashes(rows).last().copied()));
+                    }
+                    let Some(last) = ends.into_iter().min() else { return Ok(None) };
+                    (last, 0)
                 }
-                self.open = None;
+            };
+            let rows = self.tables[turn].take_until(last)?;
+            self.stretch = Some((last, turn + usize::from(rows.is_none())));
+            let left = |table: &Table| table.rows.as_ref().map_or(0, RecordBatch::get_array_memory_size);
+            self.held.count(self.tables.iter().map(|table| table.reader.bytes() + left(table)).sum());
+            if let Some(rows) = rows {
+                let held = Some(Held::new(&self.memory, rows.get_array_memory_size()));
+                let rows = RestoredRows::uncounted(self.horizon.clone(), self.tables[turn].name.clone(), rows);
+                return Ok(Some((RestoredRows { _held: held, ..rows }, last)));
             }
-            let Some(table) = self.tables.next() else { return Ok(None) };
-            let reader = TableReader::open(self.directory, self.subtasks, table, self.range)?;
-            self.open = reader.map(|reader| (table, reader));
         }
     }
 }
 
-impl Iterator for StateReader<'_> {
+impl Iterator for StateReader {
     /// The errors are those of [`TableReader::open`].
     type Item = Result<RestoredRows>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let next = self.next_rows();
         if next.is_err() {
-            self.tables = vec::IntoIter::default();
-            self.open = None;
+            self.tables.clear();
         }
         next.transpose()
     }
@@ -124,7 +205,7 @@ pub fn read_state(
 ) -> Result<()> {
     let mut taken = 0;
     copies.read(directory, |store| {
-        for (number, rows) in StateReader::new(store, subtasks, range, memory).enumerate() {
+        for (number, rows) in StateReader::open(store, subtasks, range, memory)?.enumerate() {
             let rows = rows?;
             // What came before a copy turned out to be damaged is read again, as it was, and not given again.
             if number == taken {

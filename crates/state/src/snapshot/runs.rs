@@ -33,6 +33,7 @@ use crate::snapshot::merge::{Source, TableReader};
 use crate::snapshot::row_writer::write_rows;
 use crate::snapshot::sort::{Stretch, survey};
 use crate::snapshot::store::SnapshotStore;
+use crate::spill::{Destination, FrozenSpill};
 use crate::tables::frozen::{FrozenTable, Gather, Show, TableChanges};
 use crate::tables::memory::{Held, Memory};
 use crate::tables::values::arrow_error;
@@ -44,7 +45,10 @@ const WHOLE: u32 = u32::MAX;
 
 /// The runs that the tables of one operator in one subtask consist of, as of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Runs(BTreeMap<String, Vec<Run>>);
+pub struct Runs(Tables);
+
+/// Runs by the name of their table.
+type Tables = BTreeMap<String, Vec<Run>>;
 
 /// What has changed between two checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,15 +117,27 @@ pub fn write_increment(
     prefix: &str,
     wanted: &dyn Fn() -> bool,
 ) -> Result<Increment> {
-    let mut writer = Writer { store, prefix, wanted, written: Vec::new() };
-    match writer.write(tables, base) {
-        Ok(runs) => Ok(Increment { runs, written: writer.written }),
-        Err(error) => {
-            // Should this fail too, they are swept with the snapshot.
-            let _swept_later = delete_files(store, &writer.written);
-            Err(error)
+    Writer { store, prefix, wanted, written: Vec::new() }.increment(|writer| writer.write(tables, base))
+}
+
+/// The same for tables that are spilled.
+///
+/// # Errors
+/// As [`write_increment`].
+pub fn write_spilled_increment(
+    spilled: &[FrozenSpill],
+    base: &Runs,
+    store: &dyn SnapshotStore,
+    prefix: &str,
+    wanted: &dyn Fn() -> bool,
+) -> Result<Increment> {
+    Writer { store, prefix, wanted, written: Vec::new() }.increment(|writer| {
+        let mut all = BTreeMap::new();
+        for spilled in spilled {
+            all.append(&mut writer.write_spilled(spilled, base)?);
         }
-    }
+        Ok(all)
+    })
 }
 
 struct Writer<'a> {
@@ -132,24 +148,57 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn write(&mut self, tables: Vec<FrozenTable>, base: &Runs) -> Result<Runs> {
+    /// What `write` writes, durable; or nothing.
+    fn increment(mut self, write: impl FnOnce(&mut Self) -> Result<Tables>) -> Result<Increment> {
         if !self.prefix.starts_with(SHARED_PREFIX) {
             self.store.prepare()?;
         }
+        let written = write(&mut self).and_then(|mut all| {
+            if !self.written.is_empty() {
+                self.store.sync()?;
+            }
+            all.retain(|_, runs| !runs.is_empty());
+            Ok(Runs(all))
+        });
+        match written {
+            Ok(runs) => Ok(Increment { runs, written: self.written }),
+            Err(error) => {
+                // Should this fail too, they are swept with the snapshot.
+                let _swept_later = delete_files(self.store, &self.written);
+                Err(error)
+            }
+        }
+    }
+
+    fn write(&mut self, tables: Vec<FrozenTable>, base: &Runs) -> Result<Tables> {
         let mut all = BTreeMap::new();
         for table in tables {
             check_wanted(self.wanted)?;
             let name = table.name.clone();
             let before = base.0.get(&name).cloned().unwrap_or_default();
-            let runs = self.write_table(table, before)?;
-            if !runs.is_empty() {
-                all.insert(name, runs);
-            }
+            all.insert(name, self.write_table(table, before)?);
         }
-        if !self.written.is_empty() {
-            self.store.sync()?;
+        Ok(all)
+    }
+
+    /// Whether they are written whole was decided when they were frozen.
+    fn write_spilled(&mut self, spilled: &FrozenSpill, base: &Runs) -> Result<Tables> {
+        let mut all = Tables::new();
+        for name in spilled.table_names() {
+            let mut runs = base.0.get(name).filter(|_| spilled.knows_changes()).cloned().unwrap_or_default();
+            self.merge_due(&mut runs, name, spilled.memory())?;
+            all.insert(name.to_owned(), runs);
         }
-        Ok(Runs(all))
+        let (first, Self { store, prefix, wanted, written }) = (self.written.len(), self);
+        let has_rows = |name: &str| all.get(name).is_some_and(|runs| !runs.is_empty());
+        spilled.write_changes(&has_rows, &mut Destination { store: *store, prefix, wanted: *wanted, written })?;
+        for (name, runs) in &mut all {
+            let file = |deletes| written[first..].iter().find(|file| file.table == *name && file.deletes == deletes);
+            let level = if runs.is_empty() { WHOLE } else { 0 };
+            let run = Run { level, gone: file(true).cloned(), rows: file(false).cloned() };
+            runs.extend(Some(run).filter(|run| !run.is_empty()));
+        }
+        Ok(all)
     }
 
     fn write_table(&mut self, mut table: FrozenTable, before: Vec<Run>) -> Result<Vec<Run>> {

@@ -57,6 +57,11 @@ impl Expiry {
         Ok(Self { slice_ms, slices, origin: None, written, oldest, searched: 0, oldest_left, taken_at: None })
     }
 
+    /// No row is there so long after it was written.
+    pub fn lifetime_ms(&self) -> u64 {
+        self.slice_ms.saturating_mul(self.slices + 1).unsigned_abs()
+    }
+
     /// The slice that a time is in.
     fn slice_of(&mut self, time_ms: i64) -> u32 {
         let slice = time_ms.div_euclid(self.slice_ms);

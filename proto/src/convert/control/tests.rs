@@ -59,6 +59,7 @@ fn what_a_task_manager_says_survives_the_wire() {
             late_rows: 3,
             watermark_ms: -4,
             state_bytes: 5,
+            spill: weir_types::control::SpillProgress { disk_bytes: 6, lookups: 7, misses: 8, read_bytes: 9 },
             lag: Some(6),
             splits: vec![SplitProgress { split: "t-0".into(), lag: Some(6), watermark_ms: -7, silent_ms: Some(8) }],
         }]),

@@ -45,6 +45,7 @@ impl Running {
                 late_rows: 0,
                 watermark_ms: i64::MIN,
                 state_bytes: 0,
+                spill: Default::default(),
                 lag: None,
                 splits: Vec::new(),
             });

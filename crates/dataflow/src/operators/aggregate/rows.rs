@@ -33,6 +33,8 @@ pub(crate) struct Rows {
     /// Values that are in no list any more; their rows go while their group's key is still there.
     gone: Vec<u32>,
     grown: Grown,
+    /// Values that have come back, and are in no list yet.
+    restored: Vec<u32>,
 }
 
 /// What each value of a column takes beside its bytes.
@@ -43,7 +45,7 @@ impl Rows {
     pub(super) fn new(form: Form, keys: &[Form]) -> Self {
         let rows = RowTable::new(keys, &[form]);
         let (lists, places, bytes, gone) = (Chains::default(), Places::default(), Vec::new(), Vec::new());
-        Self { form, rows, lists, places, bytes, gone, grown: Grown::default() }
+        Self { form, rows, lists, places, bytes, gone, grown: Grown::default(), restored: Vec::new() }
     }
 
     /// Puts a value behind those of its group.
@@ -184,14 +186,14 @@ impl Rows {
     /// Takes back values of a snapshot with their numbers; [`Rows::put_in_order`] has to follow.
     pub(crate) fn restore(&mut self, values: &Values, numbers: &[i64], groups: &[u32]) -> Result<()> {
         for (row, (&number, &group)) in numbers.iter().zip(groups).enumerate() {
-            self.rows.restore(group, number, std::slice::from_ref(values), row)?;
+            self.restored.push(self.rows.restore(group, number, std::slice::from_ref(values), row)?);
         }
         Ok(())
     }
 
     /// Makes lists of restored values.
     pub(crate) fn put_in_order(&mut self) {
-        let mut slots: Vec<u32> = (0..self.rows.slots() as u32).collect();
+        let mut slots = std::mem::take(&mut self.restored);
         slots.sort_unstable_by_key(|slot| self.rows.number(*slot));
         slots.into_iter().for_each(|slot| self.link(self.rows.owner(slot), slot));
     }

@@ -291,6 +291,11 @@ impl GroupTable {
         self.accumulators.iter().map(Accumulator::wide_bytes).sum()
     }
 
+    /// Whether some call keeps values as rows of their own.
+    pub(crate) fn keeps_rows(&self) -> bool {
+        self.accumulators.iter().any(|accumulator| matches!(accumulator, Accumulator::Rows(_)))
+    }
+
     /// Whether the texts and lists of all groups together are small, as they mostly are.
     pub(crate) fn is_narrow(&self) -> bool {
         let keys = if self.keys.has_texts() { self.keys.bytes() } else { 0 };

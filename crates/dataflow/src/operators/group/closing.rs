@@ -33,6 +33,11 @@ impl Closing {
         Self { key, open: BTreeMap::new(), over_until: Horizon::new(range), late_rows: 0 }
     }
 
+    /// Groups, with the watermark at which each is emitted.
+    pub(super) fn timers(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.open.iter().flat_map(|(end, slots)| slots.iter().map(|&slot| (slot, end.saturating_sub(1))))
+    }
+
     /// Leaves out the rows of windows that are over, or that their partition had passed before them.
     fn leave_out_late(&mut self, input: &Input, changes: &mut Changes, passed: Watermark) {
         let Data::Words(ends) = &input.keys[self.key].data else { return };
@@ -70,11 +75,10 @@ impl GroupAggregate {
     }
 
     /// Goes on with the groups of a snapshot.
-    pub(super) fn reopen(&mut self, horizon: Horizon) {
+    pub(super) fn reopen(&mut self, slots: Vec<u32>, horizon: Horizon) {
         if let Some(closing) = &mut self.closing {
             closing.over_until = horizon;
-            let held: Vec<u32> = self.table.keys.held().collect();
-            self.open(held.into_iter());
+            self.open(slots.into_iter());
         }
     }
 

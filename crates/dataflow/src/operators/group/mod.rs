@@ -32,7 +32,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::plan::{Call, Plan};
 use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
@@ -66,6 +66,8 @@ pub struct GroupAggregate {
     aging: Option<Aging>,
     /// Where groups are of windows.
     closing: Option<Closing>,
+    /// Groups whose rows are coming back.
+    restored: Vec<u32>,
 }
 
 impl GroupAggregate {
@@ -101,6 +103,7 @@ impl GroupAggregate {
             widest: 0,
             touched: Touched::default(),
             aging: None,
+            restored: Vec::new(),
             closing: window_end.map(|key| Closing::new(key, range)),
         })
     }
@@ -361,10 +364,11 @@ impl Operator for GroupAggregate {
 
     fn restored(&mut self, horizon: Horizon) -> Result<()> {
         self.restore_order();
+        let restored = std::mem::take(&mut self.restored);
         if self.table.wide_bytes() > 0 {
-            self.widest = self.table.keys.held().map(|slot| self.table.group_bytes(slot)).max().unwrap_or(0);
+            self.widest = restored.iter().map(|&slot| self.table.group_bytes(slot)).fold(self.widest, usize::max);
         }
-        self.reopen(horizon);
+        self.reopen(restored, horizon);
         Ok(())
     }
 
@@ -425,5 +429,25 @@ impl Operator for GroupAggregate {
 
     fn late_rows(&self) -> u64 {
         self.closing.as_ref().map_or(0, |closing| closing.late_rows)
+    }
+}
+
+impl Keyed for GroupAggregate {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.plan.keys
+    }
+
+    fn timing(&self) -> Timing {
+        if self.closing.is_some() { Timing::EventTime } else { Timing::Never }
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        for (slot, due_ms) in self.closing.iter().flat_map(Closing::timers) {
+            show(self.table.keys.hash(slot), due_ms);
+        }
+    }
+
+    fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
+        self.aging.as_ref().map(|aging| aging.expiry.lifetime_ms())
     }
 }

@@ -72,7 +72,7 @@ impl GroupAggregate {
                 tables.push(rows.freeze(since, memory).into_table(&list_name(index), keys[0].clone(), &fields)?);
             }
         }
-        Ok(Frozen { tables })
+        Ok(Frozen::of(tables))
     }
 
     /// See [`crate::operator::Operator::restore`].
@@ -151,6 +151,9 @@ impl GroupAggregate {
             slots.iter().zip(counts.iter()).for_each(|(&slot, &count)| *pages.get_mut(slot) = count);
         }
         self.note_restored(&slots, written_ms(batch)?.as_deref());
+        if self.closing.is_some() || self.table.wide_bytes() > 0 || self.table.keeps_rows() {
+            self.restored.extend(slots);
+        }
         Ok(())
     }
 

@@ -172,6 +172,11 @@ impl Ends {
         Some(taken).filter(|taken| !taken.is_empty())
     }
 
+    /// All rows, each behind the watermark at which it goes.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (i64, u32)> {
+        self.rows.iter().flat_map(|(end, slots)| slots.iter().map(|slot| (*end, *slot)))
+    }
+
     /// Bytes held.
     pub(super) fn bytes(&self) -> usize {
         self.count * size_of::<u32>()

@@ -6,12 +6,11 @@ use hashbrown::HashMap;
 use weir_state::keys::KeyValue;
 
 use super::Join;
-use super::bounds::By;
 use super::pending::{Candidates, Pending};
 use super::side::NONE;
 use crate::operators::sorted::Place;
 
-/// By slot of a late row: the event time that its partition had passed before it. Snapshots have those of joins with versions.
+/// By slot of a late row: the event time that its partition had passed before it.
 pub(super) type Passed = HashMap<u32, i64>;
 
 impl Join {
@@ -31,10 +30,7 @@ impl Join {
     pub(super) fn leave_out_over(&self, pending: &Pending, candidates: &mut Candidates) {
         let kept = 1 - pending.input;
         let late = &self.sides[kept].passed;
-        let Some(bounds) = self.plan.bounds.as_ref().filter(|bounds| matches!(bounds.by, By::Interval | By::Until))
-        else {
-            return;
-        };
+        let Some(bounds) = self.plan.bounds.as_ref().filter(|_| self.plan.judges_late_rows()) else { return };
         if pending.passed == i64::MIN && late.is_empty() {
             return;
         }

@@ -47,7 +47,7 @@ use weir_types::{Error, Result};
 
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::check_range;
 use crate::operators::ttl::StateTtl;
 use bounds::By;
@@ -413,5 +413,33 @@ impl Operator for Join {
 
     fn late_rows(&self) -> u64 {
         self.late_rows
+    }
+}
+
+impl Keyed for Join {
+    fn key_columns(&self, input: usize) -> &[usize] {
+        &self.plan.inputs[input.min(1)].keys
+    }
+
+    fn timing(&self) -> Timing {
+        if self.plan.bounds.is_some() { Timing::EventTime } else { Timing::Never }
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        for side in &self.sides {
+            side.ends.iter().for_each(|(end, slot)| show(self.keys.hash(side.rows.owner(slot)), end));
+        }
+    }
+
+    fn lifetime_ms(&self, table: Option<&str>) -> Option<u64> {
+        let sides =
+            self.sides.iter().zip(snapshot::TABLES).filter(|(_, name)| table.is_none_or(|table| table == *name));
+        sides.map(|(side, _)| side.rows.lifetime_ms()).try_fold(0, |longest, lifetime| Some(lifetime?.max(longest)))
+    }
+
+    fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
+        let plan = &self.plan;
+        let appends = |input: usize| plan.bounds.is_none() && !plan.retracting[input] && !plan.only_keys_of(input);
+        (appends(0) || appends(1)).then(|| [0, 1].map(|input| (snapshot::TABLES[input], appends(input))))
     }
 }

@@ -135,6 +135,11 @@ impl JoinPlan {
         self.bounds.as_ref().is_some_and(|bounds| bounds.by == By::Version)
     }
 
+    /// Whether what a late row is paired with depends on what its partition had passed before it.
+    pub(super) fn judges_late_rows(&self) -> bool {
+        self.bounds.as_ref().is_some_and(|bounds| matches!(bounds.by, By::Interval | By::Until))
+    }
+
     /// Whether rows of an input are taken back as they were. A version is not: it ends.
     pub(super) fn takes_back(&self, input: usize) -> bool {
         self.retracting[input] && !(input == 1 && self.has_versions())

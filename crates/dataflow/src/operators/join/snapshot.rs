@@ -1,5 +1,5 @@
 //! A join's state in snapshots: a table of rows for each input, `left` and `right`, told by their keys and numbers. Where it
-//! matters how many partners a row has, that is its last column. Joins with versions also write what late rows are judged by.
+//! matters how many partners a row has, that is its last column. Joins that event time bounds, but for those of windows, also write what late rows are judged by.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::operators::sorted::Place;
 use crate::operators::sorted::snapshot::written_ms;
 
 /// What the tables are called.
-const TABLES: [&str; 2] = ["left", "right"];
+pub(super) const TABLES: [&str; 2] = ["left", "right"];
 
 impl Join {
     /// See [`crate::operator::Operator::freeze`].
@@ -34,7 +34,7 @@ impl Join {
         let mut tables = Vec::with_capacity(2);
         for ((side, plan), name) in self.sides.iter_mut().zip(&self.plan.inputs).zip(TABLES) {
             let mut table = side.rows.freeze(since, memory).into_table(name, keys.clone(), &plan.fields)?;
-            if self.plan.has_versions() {
+            if self.plan.has_versions() || self.plan.judges_late_rows() {
                 let (field, passed) = (passed_field(), side.passed.clone());
                 let column = word_column(field.data_type().clone(), move |row| passed.get(&row.slot).copied());
                 table = table.with_column(field, column);
@@ -55,7 +55,7 @@ impl Join {
             }
             tables.push(table);
         }
-        Ok(Frozen { tables })
+        Ok(Frozen::of(tables))
     }
 
     /// See [`crate::operator::Operator::restore`].
@@ -89,7 +89,8 @@ impl Join {
             if let Some(ends) = &ends {
                 let passed = passed.filter(|passed| passed.is_valid(row)).map(|passed| passed.value(row));
                 self.sides[input].passed.extend(passed.map(|passed| (slot, passed)));
-                self.sides[input].ends.add(ends[row].max(passed.unwrap_or(i64::MIN)), slot);
+                let waits_until = passed.filter(|_| self.plan.has_versions()).unwrap_or(i64::MIN);
+                self.sides[input].ends.add(ends[row].max(waits_until), slot);
             }
             if let (Some(all), Some(deleted)) = (&mut self.sides[input].deleted, &deleted) {
                 *all.get_mut(slot) = deleted[row] != 0;

@@ -14,7 +14,7 @@ use weir_types::{Error, Result};
 use super::frames::{Calls, add_frames};
 use super::running::{Running, Stretch};
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::group::GroupAggregate;
 use crate::operators::portion::{Portion, Room};
 use crate::operators::sorted::list::{Entry, List};
@@ -296,14 +296,13 @@ impl Operator for Ordered {
         if let Some(totals) = &mut self.totals {
             totals.restored(horizon.clone())?;
         }
-        self.sorted.put_in_order();
+        let keys = self.sorted.put_in_order();
+        if let Some(running) = &mut self.running {
+            running.forget(&keys);
+        }
         if let Some(time) = &mut self.event_time {
             time.emitted_until = horizon;
-            for (key, list) in (0..).zip(&self.sorted.lists).filter(|(_, list)| !list.is_empty()) {
-                let next_ms = time.emitted_until.of(self.sorted.keys.hash(key)).saturating_add(1);
-                time.visit(key, next_ms);
-                list.iter().for_each(|entry| time.visit(key, time.due_ms(entry.lead).max(next_ms)));
-            }
+            keys.into_iter().for_each(|key| time.visit_restored(&self.sorted, key));
         }
         Ok(())
     }
@@ -421,7 +420,7 @@ impl Operator for Ordered {
             None => Vec::new(),
         };
         tables.push(self.sorted.freeze(since, memory)?);
-        Ok(Frozen { tables })
+        Ok(Frozen::of(tables))
     }
 
     fn state_bytes(&self) -> u64 {
@@ -431,6 +430,24 @@ impl Operator for Ordered {
 
     fn late_rows(&self) -> u64 {
         self.event_time.as_ref().map_or(0, |time| time.late_rows)
+    }
+}
+
+impl Keyed for Ordered {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.sorted.plan.keys
+    }
+
+    fn timing(&self) -> Timing {
+        if self.event_time.is_some() { Timing::EventTime } else { Timing::Never }
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        self.event_time.iter().for_each(|time| time.timers(&self.sorted, show));
+    }
+
+    fn lifetime_ms(&self, table: Option<&str>) -> Option<u64> {
+        self.totals.as_ref().map_or(self.sorted.rows.lifetime_ms(), |totals| totals.lifetime_ms(table))
     }
 }
 

@@ -27,7 +27,7 @@ use weir_types::graph::{OverMode, OverSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
-use crate::operator::Operator;
+use crate::operator::Keyed;
 use crate::operators::ttl::StateTtl;
 use inserts::Ordered;
 use updates::Updating;
@@ -43,7 +43,7 @@ pub fn build(
     output: SchemaRef,
     range: KeyRange,
     ttl: &StateTtl,
-) -> Result<Box<dyn Operator>> {
+) -> Result<Box<dyn Keyed>> {
     let width = input.fields().len();
     let same = output.fields().iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
     if output.fields().len() != width + spec.aggregates.len() || !same {

@@ -136,8 +136,11 @@ impl Running {
         calls.plan.calls.iter().enumerate().map(|(index, call)| aggregate_column(&parts, index, call)).collect()
     }
 
-    /// Forgets what keys have come to that are gone.
+    /// Forgets what the keys in these slots had come to: they are gone, or others are there.
     pub(super) fn forget(&mut self, keys: &[u32]) {
+        for &key in keys {
+            self.last.get_mut(key as usize).map(Option::take);
+        }
         for totals in &mut self.totals {
             if let Totals::Frames(Some(frames)) = totals {
                 frames.forget(keys);

@@ -23,7 +23,7 @@ use super::frames::Calls;
 use super::positional::{ntile, share};
 use super::reach::Reach;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress};
 use crate::operators::portion::Room;
 use crate::operators::sorted::{Changing, Input, Picked, RowPlan, Sorted};
 use crate::operators::ttl::StateTtl;
@@ -351,10 +351,20 @@ impl Operator for Updating {
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         while self.forget_old()? == Progress::More {}
-        Ok(Frozen { tables: vec![self.sorted.freeze(since, memory)?] })
+        Ok(Frozen::of(vec![self.sorted.freeze(since, memory)?]))
     }
 
     fn state_bytes(&self) -> u64 {
         (self.sorted.bytes() + self.changing.bytes()) as u64
+    }
+}
+
+impl Keyed for Updating {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.sorted.plan.keys
+    }
+
+    fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
+        self.sorted.rows.lifetime_ms()
     }
 }

@@ -20,7 +20,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{EventTime, Input, RowPlan, Sorted, keep};
 use paths::Paths;
@@ -189,18 +189,14 @@ impl Operator for Matches {
     }
 
     fn restored(&mut self, horizon: Horizon) -> Result<()> {
-        self.sorted.put_in_order();
+        let keys = self.sorted.put_in_order();
         self.begun.resize_with(self.sorted.lists.len(), Begun::default);
         if let Some(time) = self.time.as_mut().filter(|_| self.by_event_time) {
             time.emitted_until = horizon;
         }
-        for (key, list) in (0..).zip(&self.sorted.lists).filter(|(_, list)| !list.is_empty()) {
+        for key in keys {
             match &mut self.time {
-                Some(time) if self.by_event_time => {
-                    let next_ms = time.emitted_until.of(self.sorted.keys.hash(key)).saturating_add(1);
-                    time.visit(key, next_ms);
-                    list.iter().for_each(|entry| time.visit(key, time.due_ms(entry.lead).max(next_ms)));
-                }
+                Some(time) if self.by_event_time => time.visit_restored(&self.sorted, key),
                 // Looked at when the clock is, or when there is another row.
                 Some(time) => time.visit(key, i64::MIN),
                 None => {}
@@ -268,7 +264,7 @@ impl Operator for Matches {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        Ok(Frozen { tables: vec![self.sorted.freeze(since, memory)?] })
+        Ok(Frozen::of(vec![self.sorted.freeze(since, memory)?]))
     }
 
     fn state_bytes(&self) -> u64 {
@@ -277,5 +273,23 @@ impl Operator for Matches {
 
     fn late_rows(&self) -> u64 {
         self.time.as_ref().map_or(0, |time| time.late_rows)
+    }
+}
+
+impl Keyed for Matches {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.keys
+    }
+
+    fn timing(&self) -> Timing {
+        match self.time {
+            None => Timing::Never,
+            Some(_) if self.by_event_time => Timing::EventTime,
+            Some(_) => Timing::Clock,
+        }
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        self.time.iter().for_each(|time| time.timers(&self.sorted, show));
     }
 }

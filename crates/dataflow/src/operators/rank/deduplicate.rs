@@ -25,7 +25,7 @@ use weir_types::{Code, Error, Result};
 use super::only_inserts;
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress};
 use crate::operators::aggregate::state::check_rows;
 use crate::operators::portion::{Portion, Room, WIDE_BYTES};
 use crate::operators::sorted::order::View;
@@ -268,11 +268,21 @@ impl Operator for Deduplicate {
             let word = word_column(field.data_type().clone(), move |row| Some(written.written_ms(row.slot)));
             table = table.with_column(field, word);
         }
-        Ok(Frozen { tables: vec![table.with_gone(tombstones)] })
+        Ok(Frozen::of(vec![table.with_gone(tombstones)]))
     }
 
     fn state_bytes(&self) -> u64 {
         let expiry = self.expiry.as_ref().map_or(0, Expiry::bytes);
         (self.keys.bytes() + self.rows.bytes() + self.touched.bytes() + expiry) as u64
+    }
+}
+
+impl Keyed for Deduplicate {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.plan.keys
+    }
+
+    fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
+        self.expiry.as_ref().map(Expiry::lifetime_ms)
     }
 }

@@ -24,7 +24,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Changing, FRESH, Input, RowPlan, Sorted, Touched};
 use crate::operators::ttl::StateTtl;
@@ -82,7 +82,7 @@ pub fn build(
     output: SchemaRef,
     range: KeyRange,
     ttl: &StateTtl,
-) -> Result<Box<dyn Operator>> {
+) -> Result<Box<dyn Keyed>> {
     let passed = &output.fields()[..input.fields().len().min(output.fields().len())];
     let same = passed.iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
     let rank = output.fields()[passed.len()..].iter().map(|field| field.data_type());
@@ -146,16 +146,15 @@ impl Operator for Rank {
     }
 
     fn restored(&mut self, horizon: Horizon) -> Result<()> {
-        self.sorted.put_in_order();
+        let keys = self.sorted.put_in_order();
         if self.changing.is_some() {
             return Ok(());
         }
         self.worst.resize(self.sorted.keys.slots(), u64::MAX);
-        for key in 0..self.sorted.keys.slots() as u32 {
-            self.note_worst(key);
-        }
+        keys.iter().for_each(|&key| self.note_worst(key));
         if let Some(windows) = &mut self.windows {
-            windows.restore(&self.sorted, horizon);
+            windows.fired_until = horizon;
+            keys.into_iter().for_each(|key| windows.open(&self.sorted.keys, key));
         }
         Ok(())
     }
@@ -231,7 +230,7 @@ impl Operator for Rank {
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         while self.forget_old()? == Progress::More {}
-        Ok(Frozen { tables: vec![self.sorted.freeze(since, memory)?] })
+        Ok(Frozen::of(vec![self.sorted.freeze(since, memory)?]))
     }
 
     fn state_bytes(&self) -> u64 {
@@ -242,5 +241,25 @@ impl Operator for Rank {
 
     fn late_rows(&self) -> u64 {
         self.windows.as_ref().map_or(0, |windows| windows.late_rows)
+    }
+}
+
+impl Keyed for Rank {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.sorted.plan.keys
+    }
+
+    fn timing(&self) -> Timing {
+        if self.windows.is_some() { Timing::EventTime } else { Timing::Never }
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        for (key, due_ms) in self.windows.iter().flat_map(Windows::timers) {
+            show(self.sorted.keys.hash(key), due_ms);
+        }
+    }
+
+    fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
+        self.sorted.rows.lifetime_ms()
     }
 }

@@ -12,7 +12,7 @@ use weir_types::{Error, Result};
 use super::Rank;
 use crate::element::{RowOp, Watermark};
 use crate::operator::{Collector, Progress};
-use crate::operators::sorted::{Input, RowPlan, Sorted};
+use crate::operators::sorted::{Input, RowPlan};
 
 /// The windows that have rows, and whether they have fired.
 #[derive(Debug)]
@@ -72,13 +72,9 @@ impl Windows {
         }
     }
 
-    pub(super) fn restore(&mut self, sorted: &Sorted, horizon: Horizon) {
-        self.fired_until = horizon;
-        for (key, list) in (0..).zip(&sorted.lists) {
-            if !list.is_empty() {
-                self.open(&sorted.keys, key);
-            }
-        }
+    /// Keys, with the watermark at which each is emitted.
+    pub(super) fn timers(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.open.iter().flat_map(|(last, keys)| keys.iter().map(|key| (*key, *last)))
     }
 }
 

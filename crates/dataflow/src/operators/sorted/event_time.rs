@@ -9,7 +9,7 @@ use weir_state::values::Data;
 use weir_types::key_range::KeyRange;
 use weir_types::{Code, Error, Result};
 
-use super::{Input, RowPlan};
+use super::{Input, RowPlan, Sorted};
 use crate::element::Watermark;
 
 /// What waits for the watermark.
@@ -83,6 +83,20 @@ impl EventTime {
         let keys = self.due.entry(at_ms).or_default();
         if keys.last() != Some(&key) {
             keys.push(key);
+        }
+    }
+
+    /// Notes when to look at a key whose rows have come back.
+    pub(crate) fn visit_restored(&mut self, sorted: &Sorted, key: u32) {
+        let next_ms = self.emitted_until.of(sorted.keys.hash(key)).saturating_add(1);
+        self.visit(key, next_ms);
+        sorted.lists[key as usize].iter().for_each(|entry| self.visit(key, self.due_ms(entry.lead).max(next_ms)));
+    }
+
+    /// See [`crate::operator::Keyed::timers`].
+    pub(crate) fn timers(&self, sorted: &Sorted, show: &mut dyn FnMut(u64, i64)) {
+        for (due_ms, keys) in &self.due {
+            keys.iter().for_each(|&key| show(sorted.keys.hash(key), *due_ms));
         }
     }
 

@@ -94,13 +94,25 @@ pub(crate) struct Sorted {
     /// Where rows or keys have a time to live.
     clock: Option<Clock>,
     now_ms: i64,
+    /// Keys whose rows are coming back, and are not in order yet.
+    restored: Vec<u32>,
 }
 
 impl Sorted {
     pub(crate) fn new(plan: RowPlan) -> Self {
         let keys = KeyTable::new(&plan.key_forms, 0);
         let rows = RowTable::new(&plan.key_forms, &plan.value_forms);
-        Self { plan, keys, rows, lists: Vec::new(), newest_first: false, idle: None, clock: None, now_ms: 0 }
+        Self {
+            plan,
+            keys,
+            rows,
+            lists: Vec::new(),
+            newest_first: false,
+            idle: None,
+            clock: None,
+            now_ms: 0,
+            restored: Vec::new(),
+        }
     }
 
     /// The same, where of equal rows the newest comes first.

@@ -11,7 +11,7 @@ use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::{Code, Error, Result};
 
-use super::list::{Entry, List};
+use super::list::Entry;
 use super::{FRESH, Input, ROWS, RowPlan, Sorted};
 use crate::operators::aggregate::state::check_rows;
 
@@ -50,18 +50,24 @@ impl Sorted {
                 return Err(Error::new(Code::Unsupported, "a snapshot holds 2³¹ rows for one subtask")
                     .with_hint("Restore at a higher parallelism."));
             }
+            if self.lists[key as usize].is_empty() {
+                self.restored.push(key);
+            }
             self.lists[key as usize].push(Entry { lead: input.leads[row], row: slot });
             show(self, &input, slot, row);
         }
         Ok(())
     }
 
-    /// Puts the rows of a snapshot in order, once all are back.
-    pub(crate) fn put_in_order(&mut self) {
-        let mut lists = std::mem::take(&mut self.lists);
-        let nothing = Input::default();
-        lists.iter_mut().for_each(|list: &mut List| list.sort(|a, b| self.compare_with_age(&nothing, *a, *b)));
-        self.lists = lists;
+    /// Puts the rows of keys in order, once all are back, and answers these keys.
+    pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
+        let (keys, nothing) = (std::mem::take(&mut self.restored), Input::default());
+        for &key in &keys {
+            let mut list = std::mem::take(&mut self.lists[key as usize]);
+            list.sort(|a, b| self.compare_with_age(&nothing, *a, *b));
+            self.lists[key as usize] = list;
+        }
+        keys
     }
 }
 

@@ -23,6 +23,11 @@ impl Held {
         self.slices.first_key_value().map(|((end, _), _)| *end)
     }
 
+    /// The slices, each with the end of the first window that it counts for.
+    pub(super) fn by_first_end(&self) -> impl Iterator<Item = (i64, &GroupTable)> {
+        self.slices.iter().map(|((end, _), slice)| (*end, slice))
+    }
+
     /// The slices, for a snapshot.
     pub(super) fn slices_mut(&mut self) -> &mut BTreeMap<(i64, i64), GroupTable> {
         &mut self.slices
@@ -68,11 +73,7 @@ impl WindowAggregate {
             // The next checkpoint has them with their slice.
             slice.keys.mark(&self.scratch.slots);
             self.state_bytes += slice.bytes();
-            self.premerged.forget(start);
-            if let Some(grown) = self.grown.take_if(|grown| (grown.start..grown.end).contains(&start)) {
-                // It is put together anew.
-                self.state_bytes -= grown.slice.bytes();
-            }
+            self.forget_merged(start);
         }
         Ok(())
     }

@@ -37,7 +37,7 @@ use weir_types::{Error, Result};
 
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
@@ -275,6 +275,14 @@ impl WindowAggregate {
         Ok(merged)
     }
 
+    /// A slice has changed: what it is part of is put together anew.
+    fn forget_merged(&mut self, start: i64) {
+        self.premerged.forget(start);
+        if let Some(grown) = self.grown.take_if(|grown| (grown.start..grown.end).contains(&start)) {
+            self.state_bytes -= grown.slice.bytes();
+        }
+    }
+
     /// Emits up to a batch of rows of fired windows.
     fn emit(&mut self, out: &mut dyn Collector) -> Result<()> {
         let (mut parts, mut windows) = (Vec::new(), Vec::new());
@@ -459,5 +467,34 @@ impl Operator for WindowAggregate {
 
     fn late_rows(&self) -> u64 {
         self.late_rows
+    }
+}
+
+impl Keyed for WindowAggregate {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.plan.keys
+    }
+
+    fn timing(&self) -> Timing {
+        self.window.timing()
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        let fired = self.fired_until.least_ms();
+        let slices = self.slices.iter().map(|(&start, slice)| (self.timeline.next_end(start, fired), slice));
+        for (end, slice) in slices.chain(self.held.by_first_end()) {
+            // The clock has to have left the last instant.
+            let due_ms = if self.window.by_clock() { end } else { end - 1 };
+            slice.keys.held().for_each(|slot| show(slice.keys.hash(slot), due_ms));
+        }
+    }
+
+    fn released(&self) -> Option<Horizon> {
+        Some(self.fired_until.clone())
+    }
+
+    fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
+        self.fired_until = horizon;
+        Ok(())
     }
 }

@@ -9,6 +9,7 @@ use weir_types::graph::{WindowAggregateSpec, WindowColumn, WindowSpec};
 use weir_types::{Error, Result};
 
 use super::time::{Timeline, event_times};
+use crate::operator::Timing;
 use crate::operators::aggregate::names;
 use crate::operators::aggregate::plan::field;
 
@@ -47,6 +48,11 @@ impl WindowPlan {
     /// Whether windows end by the clock.
     pub(crate) fn by_clock(&self) -> bool {
         self.time.is_none()
+    }
+
+    /// What makes windows fire.
+    pub(crate) fn timing(&self) -> Timing {
+        if self.by_clock() { Timing::ClockOrEnd } else { Timing::EventTime }
     }
 
     /// The times of a batch's rows, in ms: of event time, or else all the same.

@@ -31,7 +31,7 @@ use super::plan::WindowPlan;
 use super::start_end_columns::{Rows, window_column};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Operator, Progress};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::plan::Plan;
 use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
@@ -412,5 +412,19 @@ impl Operator for SessionAggregate {
 
     fn late_rows(&self) -> u64 {
         self.late_rows
+    }
+}
+
+impl Keyed for SessionAggregate {
+    fn key_columns(&self, _input: usize) -> &[usize] {
+        &self.plan.keys
+    }
+
+    fn timing(&self) -> Timing {
+        self.window.timing()
+    }
+
+    fn timers(&self, show: &mut dyn FnMut(u64, i64)) {
+        self.table.keys.held().for_each(|slot| show(self.table.keys.hash(slot), self.sessions.get(slot).end));
     }
 }

@@ -77,7 +77,7 @@ impl WindowAggregate {
             // They are few, and written whole.
             tables.extend(freeze_slices(plan, true, (instants, held.values_mut().collect()), Since::Start, memory)?);
         }
-        Ok(Frozen { tables })
+        Ok(Frozen::of(tables))
     }
 
     /// See [`crate::operator::Operator::restore`].
@@ -122,6 +122,7 @@ impl WindowAggregate {
             let slice = Self::slice(&mut self.slices, &mut self.state_bytes, &self.plan, *start, rows.len())?;
             restore(slice, &self.plan, rows)?;
             self.state_bytes += slice.bytes();
+            self.forget_merged(*start);
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! A chain's part in snapshots: its operators freeze their state, and get it back before anything else.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 
 use weir_state::memory::Memory;
@@ -8,9 +9,9 @@ use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{Barrier, Released, SplitPosition};
 use weir_types::{Error, Result};
 
-use super::{Node, OperatorChain, Stage, Visited, named};
+use super::{Link, Node, OperatorChain, Stage, Visited, named};
 use crate::element::Watermark;
-use crate::operator::{Frozen, Settled};
+use crate::operator::{Frozen, Progress, Settled};
 use crate::runtime::memory::SnapshotAccount;
 use crate::sink::Prepared;
 
@@ -37,11 +38,35 @@ impl Node {
     ///
     /// # Errors
     /// The operator's, with its name; `RESOURCE_EXHAUSTED` if what it holds by now does not fit into memory.
-    pub fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        if let Stage::Operator(operator) = &mut self.stage {
-            operator.restore(state).map_err(|error| named(&self.name, error))?;
+    pub async fn restore(&mut self, state: RestoredRows) -> Result<()> {
+        let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
+        let are_whole = state.completes.is_some();
+        operator.restore(state).map_err(|error| named(&self.name, error))?;
+        while are_whole && operator.make_room().map_err(|error| named(&self.name, error))? == Progress::More {
+            poll_fn(|cx| operator.poll_ready(cx)).await;
         }
         self.account_state()
+    }
+
+    /// One step of getting ready for a barrier, here and behind.
+    fn prepare_freeze(&mut self) -> Result<Progress> {
+        let mut progress = Progress::Done;
+        if let Stage::Operator(operator) = &mut self.stage {
+            progress = match operator.forget_old() {
+                Ok(Progress::Done) => operator.prepare_freeze(),
+                other => other,
+            }
+            .map_err(|error| named(&self.name, error))?;
+            self.account_state()?;
+        }
+        for (_, link) in &mut self.links {
+            if let Link::Node(node) = link
+                && node.prepare_freeze()? == Progress::More
+            {
+                progress = Progress::More;
+            }
+        }
+        Ok(progress)
     }
 
     /// All rows are back, and so is the event time that the operator had reached: what it released must not be opened
@@ -64,6 +89,15 @@ impl Node {
 }
 
 impl OperatorChain {
+    /// Forgets some of the state whose time to live is over, and spills what has to be; a barrier has to wait, and there has to be
+    /// room again, while it answers [`Progress::More`].
+    ///
+    /// # Errors
+    /// Any operator's, with its name.
+    pub fn prepare_freeze(&mut self) -> Result<Progress> {
+        self.root.prepare_freeze()
+    }
+
     /// The synchronous part of a snapshot: every operator freezes its state and tells what has changed `since`, every sink
     /// begins to prepare.
     ///
@@ -80,8 +114,9 @@ impl OperatorChain {
                     if let Some(horizon) = operator.horizon() {
                         (watermark, released) = (Watermark(horizon.least_ms()), horizon.released());
                     }
-                    let tables = operator.freeze(since, &memory)?.tables.into_iter();
-                    (Frozen { tables: tables.map(|table| table.with_memory(&memory)).collect() }, None)
+                    let Frozen { tables, spilled } = operator.freeze(since, &memory)?;
+                    let tables = tables.into_iter().map(|table| table.with_memory(&memory)).collect();
+                    (Frozen { tables, spilled }, None)
                 }
                 Stage::Sink(sink) => (Frozen::default(), Some(sink.prepare(barrier)?)),
             };
@@ -91,7 +126,7 @@ impl OperatorChain {
                     let splits = Vec::new();
                     frozen.push(FrozenOperator { uid, watermark, released, state, prepared, splits, memory });
                 }
-                None if state.tables.is_empty() && prepared.is_none() => {}
+                None if state.is_empty() && prepared.is_none() => {}
                 None => return Err(Error::internal("it has state, but no uid to keep it under")),
             }
             Ok(())

@@ -12,29 +12,20 @@ use tracing::info;
 use weir_state::{Horizon, LocalCopies, read_state};
 use weir_types::changelog::Changelog;
 use weir_types::deployment::ChannelId;
-use weir_types::error::Facts;
-use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec, WindowSpec};
+use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorId;
-use weir_types::{Code, Error, Result};
+use weir_types::{Error, Result};
 
 use super::snapshot::Snapshots;
-use super::{Input, Phase, Subtask, SubtaskContext};
+use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
 use crate::clock::Clock;
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
-use crate::operators::group::GroupAggregate;
-use crate::operators::join::Join;
 use crate::operators::local_aggregate::LocalAggregate;
 use crate::operators::lookup::{LookupContext, LookupJoin};
-use crate::operators::over;
-use crate::operators::pattern::Matches;
-use crate::operators::rank;
-use crate::operators::ttl::StateTtl;
 use crate::operators::unnest::Unnest;
 use crate::operators::watermark::WatermarkGenerator;
-use crate::operators::window::WindowAggregate;
-use crate::operators::window::session::SessionAggregate;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
@@ -43,6 +34,7 @@ use crate::runtime::late::Borders;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{ReaderRules, SourceReader};
+use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::sink::SinkContext;
 use crate::source::SourceContext;
 
@@ -128,9 +120,14 @@ impl<'a> Builder<'a> {
     /// The node of an operator with everything behind it in the chain.
     fn node(&mut self, operator: &'a Operator) -> futures::future::LocalBoxFuture<'_, Result<Node>> {
         Box::pin(async move {
-            let stage = self.stage(operator).await.map_err(|error| named(&operator.name, error))?;
-            let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
-            self.restore(operator, &mut node).await?;
+            let make = keyed::maker(&self.plan.graph, operator, self.plan.key_range, &Clock::Machine);
+            let mut node = match make.map_err(|error| named(&operator.name, error))? {
+                Some(make) => self.keyed_node(operator, make).await?,
+                None => {
+                    let stage = self.stage(operator).await.map_err(|error| named(&operator.name, error))?;
+                    Node::new(&operator.name, operator.uid.clone(), stage, self.memory)
+                }
+            };
             let plan = self.plan;
             for (number, edge) in (0u32..).zip(&plan.graph.edges) {
                 if edge.from != operator.id {
@@ -153,58 +150,24 @@ impl<'a> Builder<'a> {
         self.outputs.add(exchange, mine.into_iter().map(|(_, sender)| sender).collect())
     }
 
-    /// What an operator does, without its state.
+    /// What an operator does that keeps no state by key.
     async fn stage(&self, operator: &Operator) -> Result<Stage> {
-        let input_at = |number| {
-            let schema = self.plan.graph.input_schema(operator.id, number);
-            schema.ok_or_else(|| Error::internal("it has no input to take a schema from"))
-        };
-        let input = || input_at(0);
+        let input = || keyed::input_schema(&self.plan.graph, operator, 0);
         Ok(match &operator.spec {
             OperatorSpec::Source(_) => Stage::Head,
             OperatorSpec::Calc(spec) => {
                 let calc = Calc::from_spec(spec, input()?, &operator.schema)?;
                 Stage::Operator(Box::new(self.over_changes(operator, calc, input()?)))
             }
-            OperatorSpec::WindowAggregate(spec) if matches!(spec.window, WindowSpec::Session { .. }) => {
-                let (output, rows) = (Arc::clone(&operator.schema), BatchLimits::default().rows);
-                Stage::Operator(Box::new(SessionAggregate::new(spec, input()?, output, self.plan.key_range, rows)?))
-            }
-            OperatorSpec::WindowAggregate(spec) => {
-                let (output, rows) = (Arc::clone(&operator.schema), BatchLimits::default().rows);
-                let input = Arc::clone(input()?);
-                Stage::Operator(Box::new(WindowAggregate::new(spec, input, output, self.plan.key_range, rows)?))
-            }
             OperatorSpec::LocalAggregate(spec) => {
                 Stage::Operator(Box::new(LocalAggregate::new(spec, input()?, Arc::clone(&operator.schema))?))
             }
-            OperatorSpec::GroupAggregate(spec) => {
-                let output = Arc::clone(&operator.schema);
-                let aggregate = GroupAggregate::new(spec, input()?, output, self.plan.key_range)?;
-                // Event time says when groups of windows go.
-                let lives = spec.window_end.is_none();
-                let aggregate = if lives { aggregate.with_ttl(&self.ttl(operator))? } else { aggregate };
-                Stage::Operator(Box::new(aggregate))
-            }
-            OperatorSpec::Rank(spec) => {
-                let (output, ttl) = (Arc::clone(&operator.schema), self.ttl(operator));
-                Stage::Operator(rank::build(spec, input()?, output, self.plan.key_range, &ttl)?)
-            }
-            OperatorSpec::Over(spec) => {
-                let (output, ttl) = (Arc::clone(&operator.schema), self.ttl(operator));
-                Stage::Operator(over::build(spec, input()?, output, self.plan.key_range, &ttl)?)
-            }
-            OperatorSpec::Pattern(spec) => {
-                let output = Arc::clone(&operator.schema);
-                Stage::Operator(Box::new(Matches::new(spec, input()?, output, self.plan.key_range)?))
-            }
-            OperatorSpec::Join(spec) => {
-                let output = Arc::clone(&operator.schema);
-                let join = Join::new(spec, [input_at(0)?, input_at(1)?], output, self.plan.key_range)?;
-                let ttls_ms = self.plan.graph.options.join_ttls_ms(operator.uid.as_deref().unwrap_or_default());
-                let ttls = ttls_ms.map(|ttl_ms| StateTtl { ttl_ms, ..StateTtl::default() });
-                Stage::Operator(Box::new(join.with_ttl(&ttls)?))
-            }
+            OperatorSpec::WindowAggregate(_)
+            | OperatorSpec::GroupAggregate(_)
+            | OperatorSpec::Rank(_)
+            | OperatorSpec::Over(_)
+            | OperatorSpec::Pattern(_)
+            | OperatorSpec::Join(_) => return Err(Error::internal("it keeps state by key")),
             OperatorSpec::LookupJoin(spec) => {
                 let changes = self.factory.lookup(LookupContext {
                     spec: spec.as_ref().clone(),
@@ -235,12 +198,6 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// How long the state of an operator lives.
-    fn ttl(&self, operator: &Operator) -> StateTtl {
-        let ttl_ms = self.plan.graph.options.state_ttl_ms(operator.uid.as_deref().unwrap_or_default());
-        StateTtl { ttl_ms, ..StateTtl::default() }
-    }
-
     /// The calc that knows how rows of its input may go again.
     fn over_changes(&self, operator: &Operator, calc: Calc, input: &SchemaRef) -> Calc {
         let graph = &self.plan.graph;
@@ -264,48 +221,64 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Gives an operator its state back, if it keeps any and the job starts from a snapshot that holds some. A thread
-    /// beside the slot's reads while it is taken in here, two batches ahead at most: little of it lies in memory twice.
-    /// It may wait for this one, as no other slot needs it, nor any snapshot that is written.
-    async fn restore(&self, operator: &Operator, node: &mut Node) -> Result<()> {
-        let (Some(restore), Some(uid)) = (&self.plan.restore, &operator.uid) else { return Ok(()) };
-        let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == *uid).cloned().collect();
-        if parts.is_empty() {
-            return Ok(());
+    /// The node of an operator that keeps state by key, with that state.
+    async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
+        let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
+        let (first, mut stored) = (make().map_err(|error| named(&operator.name, error))?, self.stored(operator));
+        let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
+            None => node(first),
+            Some(space) => {
+                let mut spilling = Spilling::new(first, make, self.plan.key_range, space, self.memory);
+                // A copy that turns out to be damaged could not be passed over any more.
+                if let Some(stored) =
+                    stored.take_if(|stored| !self.copies.is_on() && spilling.can_begin_without(stored))
+                {
+                    spilling.restore_meanwhile(stored).await.map_err(|error| named(&operator.name, error))?;
+                }
+                node(Box::new(spilling))
+            }
+        };
+        if let Some(stored) = stored {
+            self.restore(operator, stored, &mut node).await?;
         }
-        let range = self.plan.key_range;
-        let horizon = Horizon::restored(&parts, range);
+        Ok(node)
+    }
+
+    /// What the snapshot has of an operator, if the job starts from one that has some.
+    fn stored(&self, operator: &Operator) -> Option<StoredState> {
+        let (restore, uid) = self.plan.restore.as_ref().zip(operator.uid.clone())?;
+        let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == uid).cloned().collect();
+        let (directory, range) = (restore.directory.clone(), self.plan.key_range);
+        (!parts.is_empty()).then_some(StoredState { directory, uid, parts, range })
+    }
+
+    /// Gives an operator its state back. A thread beside the slot's reads while it is taken in here, a few batches ahead at most:
+    /// little of it lies in memory twice. It may wait for this one, as no other slot needs it, nor any snapshot that is written.
+    async fn restore(&self, operator: &Operator, stored: StoredState, node: &mut Node) -> Result<()> {
+        let horizon = Horizon::restored(&stored.parts, stored.range);
         let watermark = match &operator.spec {
             // What windows of processing time have in its place is no event time.
             OperatorSpec::WindowAggregate(spec) if spec.time_column.is_none() => Watermark::MIN,
-            OperatorSpec::WindowAggregate(_)
-            | OperatorSpec::GroupAggregate(_)
-            | OperatorSpec::Rank(_)
-            | OperatorSpec::Over(_)
-            | OperatorSpec::Pattern(_)
-            | OperatorSpec::Join(_) => Watermark(horizon.least_ms()),
-            _ => return Ok(()),
+            _ => Watermark(horizon.least_ms()),
         };
         let started = Instant::now();
         let (sender, mut batches) = mpsc::channel(1);
-        let (copies, directory, memory) = (Arc::clone(self.copies), restore.directory.clone(), node.memory());
+        let (copies, memory) = (Arc::clone(self.copies), node.memory());
         let reading = tokio::task::spawn_blocking(move || {
             // Nobody takes what is left of the state of a subtask that has failed or was cancelled.
-            read_state(&copies, &directory, &parts, range, &memory, |rows| sender.blocking_send(rows).is_ok())
+            let take = |rows| sender.blocking_send(rows).is_ok();
+            read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take)
+                .map_err(|error| stored.blame(error))
         });
         while let Some(rows) = batches.recv().await {
-            node.restore(rows)?;
+            node.restore(rows).await?;
             // The other subtasks of the slot go on meanwhile.
             tokio::task::yield_now().await;
         }
         let read = reading.await.unwrap_or_else(|error| {
             Err(Error::internal("reading the snapshot was cut short").with_detail(error.to_string()))
         });
-        read.map_err(|error| {
-            let facts = Facts::StateUnreadable { directory: restore.directory.clone(), operator: Some(uid.clone()) };
-            let is_unreadable = matches!(error.code, Code::Corrupt | Code::NotFound);
-            named(&operator.name, if is_unreadable { error.with_facts(facts) } else { error })
-        })?;
+        read.map_err(|error| named(&operator.name, error))?;
         node.restored(horizon, watermark)?;
         info!(
             subtask = %self.plan.id, operator = operator.name, state_bytes = node.state_bytes(),

@@ -14,6 +14,7 @@
 //!   source sends it, so the end of input alone fires nothing.
 
 mod build;
+mod keyed;
 mod lineage;
 mod run;
 mod snapshot;
@@ -41,6 +42,7 @@ use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
+pub use keyed::maker as keyed_maker;
 use snapshot::Snapshots;
 
 /// What a subtask is told.

@@ -207,7 +207,7 @@ impl Subtask {
                 }
             }
             Work::Idle => self.chain.outputs().idle(now)?,
-            Work::Barrier(aligned) => match self.chain.forget_old()? {
+            Work::Barrier(aligned) => match self.chain.prepare_freeze()? {
                 Progress::More => self.work.push_front(Work::Barrier(aligned)),
                 Progress::Done => self.snapshot(&aligned, now)?,
             },
@@ -422,6 +422,7 @@ impl Subtask {
         metrics.rows_out.store(self.chain.rows_out(), Ordering::Relaxed);
         metrics.late_rows.store(totals.late_rows, Ordering::Relaxed);
         metrics.state_bytes.store(totals.state_bytes, Ordering::Relaxed);
+        metrics.set_spill(totals.spill);
         metrics.watermark_ms.store(self.chain.watermark().0, Ordering::Relaxed);
         metrics.busy_us.fetch_add(micros(started.elapsed()), Ordering::Relaxed);
     }

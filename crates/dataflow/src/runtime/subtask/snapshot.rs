@@ -17,9 +17,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
+use weir_state::spill::write_spilled;
 use weir_state::store::SnapshotStore;
 use weir_state::{
-    Budgeted, FrozenTable, Increment, LocalCopies, Runs, Since, delete_files, open_store, write_increment,
+    Budgeted, Increment, LocalCopies, Runs, Since, delete_files, open_store, write_increment, write_spilled_increment,
     write_tables_while,
 };
 use weir_types::control::SnapshotDeclined;
@@ -32,7 +33,7 @@ use weir_types::{Code, Error, Result};
 
 use super::SubtaskEvent;
 use super::lineage::{ChainRuns, Lineage};
-use crate::operator::Settled;
+use crate::operator::{Frozen, Settled};
 use crate::runtime::chain::FrozenOperator;
 use crate::runtime::grants::{SnapshotGrants, Writer};
 use crate::runtime::input_gate::AlignedBarrier;
@@ -260,7 +261,7 @@ impl Part {
 
     async fn write(&self, place: usize, operator: FrozenOperator, draft: &Draft) -> Result<(OperatorSnapshot, Runs)> {
         let FrozenOperator { uid, watermark, released, state, prepared, splits, memory: _ } = operator;
-        let files = self.write_files(place, state.tables, draft);
+        let files = self.write_files(place, state, draft);
         let prepared = async {
             match prepared {
                 Some(prepared) => prepared.await,
@@ -272,23 +273,28 @@ impl Part {
     }
 
     /// Writes tables on the files thread: what of them has changed, or all. Answers the files that the snapshot consists of.
-    async fn write_files(
-        &self,
-        place: usize,
-        tables: Vec<FrozenTable>,
-        draft: &Draft,
-    ) -> Result<(Vec<StateFile>, Runs)> {
-        if tables.is_empty() {
+    async fn write_files(&self, place: usize, state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
+        if state.is_empty() {
             return Ok(Default::default());
         }
+        // An operator's tables are all in memory, or all on the disk.
+        let Frozen { tables, spilled } = state;
         let prefix = state_file_prefix(&self.subtask, place);
         let Some(base) = &self.base else {
-            let files = draft.write(move |store, wanted| write_tables_while(tables, store, &prefix, wanted));
+            let files = draft.write(move |store, wanted| match spilled.as_slice() {
+                [] => write_tables_while(tables, store, &prefix, wanted),
+                spilled => write_spilled(spilled, store, &prefix, wanted),
+            });
             return Ok((files.await?, Runs::default()));
         };
         let (prefix, base) = (shared_path(&self.barrier.snapshot, &prefix), Arc::clone(base));
         let increment = draft.write(move |store, wanted| {
-            write_increment(tables, base.get(place).unwrap_or(&Runs::default()), store, &prefix, wanted)
+            let nothing = Runs::default();
+            let base = base.get(place).unwrap_or(&nothing);
+            match spilled.as_slice() {
+                [] => write_increment(tables, base, store, &prefix, wanted),
+                spilled => write_spilled_increment(spilled, base, store, &prefix, wanted),
+            }
         });
         let Increment { runs, .. } = increment.await?;
         Ok((runs.files(), runs))

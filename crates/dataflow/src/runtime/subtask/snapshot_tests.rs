@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::mpsc as blocking;
 
 use futures::FutureExt;
+use weir_state::FrozenTable;
 use weir_state::frozen::{HashedRow, RowRef, Show};
 use weir_state::memory::{Memory, uncounted};
 
@@ -31,7 +32,7 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         uid: "window".to_owned(),
         watermark: Watermark::MIN,
         released: Vec::new(),
-        state: Frozen { tables },
+        state: Frozen::of(tables),
         prepared: None,
         splits: Vec::new(),
         memory: None,

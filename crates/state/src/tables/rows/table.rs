@@ -71,6 +71,11 @@ impl RowTable {
         self.expiry = expiry.map(|expiry| (expiry, 0));
     }
 
+    /// See [`Expiry::lifetime_ms`]; none: rows stay.
+    pub fn lifetime_ms(&self) -> Option<u64> {
+        self.expiry.as_ref().map(|(expiry, _)| expiry.lifetime_ms())
+    }
+
     /// What time it is: when rows are written from now on.
     pub fn set_time(&mut self, now_ms: i64) {
         if let Some((_, time)) = &mut self.expiry {

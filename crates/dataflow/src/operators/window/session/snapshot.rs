@@ -47,7 +47,7 @@ impl SessionAggregate {
             let (table, locate, own) = freeze_distinct(plan, set, &mut [&mut *table], &keys, Since::Start, memory)?;
             tables.push(with_columns(table, leading_columns(plan, &keys, locate)?.into_iter().chain(own)));
         }
-        Ok(Frozen { tables })
+        Ok(Frozen::of(tables))
     }
 
     /// See [`crate::operator::Operator::restore`].

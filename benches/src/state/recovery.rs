@@ -1,0 +1,94 @@
+//! A job with many keys, of which a few change: what its checkpoints take, and how long it is silent when it has to be restored.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use weir_benches::measure::median;
+use weir_benches::subtasks::{Subtask, subtasks};
+use weir_integration_tests::cluster::Cluster;
+
+use crate::{Args, FULL_SPEED, TASK_MANAGER, discarded, keyed, numbers};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const PATIENCE: Duration = Duration::from_secs(1800);
+/// One key in a hundred changes in so many seconds.
+const SECONDS: u64 = 5;
+const CHECKPOINTS: usize = 3;
+
+pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
+    let mut cluster = args.cluster()?;
+    let all = format!("SELECT n AS k, n FROM first UNION ALL SELECT CAST(r * {keys} AS BIGINT), n FROM later");
+    let script = format!(
+        "SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE'; SET 'execution.checkpointing.interval' = '1 h'; {}{}{}",
+        numbers("first", Some(keys), FULL_SPEED),
+        numbers("later", None, (keys / 100 / SECONDS).max(1)),
+        discarded(&format!("SELECT k, COUNT(*) AS c, SUM(n) AS total FROM ({all}) GROUP BY k"))
+    );
+    let job = args.submit(&cluster, &script, &["-p", "1"])?;
+    let is_drained = |subtask: &Subtask| subtask.state == "DRAINED";
+    until(|| Ok(subtasks(&cluster.http_address(TASK_MANAGER))?.iter().any(is_drained))).await?;
+    let (whole_seconds, whole_bytes) = checkpoint(&cluster, &job)?;
+    let (mut seconds, mut bytes) = (Vec::new(), Vec::new());
+    for _ in 0..CHECKPOINTS {
+        let before = taken(&cluster)?;
+        checkpoint(&cluster, &job)?;
+        until(|| Ok(taken(&cluster)? >= before + keys / 100)).await?;
+        let (took, written) = checkpoint(&cluster, &job)?;
+        seconds.push(took);
+        bytes.push(written);
+    }
+    println!("{keys} keys: a whole checkpoint {whole_seconds:.2} s, {:.1} MB", whole_bytes / 1e6);
+    println!("one of 1 % changed keys {:.3} s, {:.2} MB", median(seconds), median(bytes) / 1e6);
+    println!("| what | until the first output, s | until a checkpoint has completed, s |\n| --- | ---: | ---: |");
+
+    let (before, started) = (ids(&cluster)?, Instant::now());
+    cluster.kill(TASK_MANAGER);
+    cluster.restart(TASK_MANAGER);
+    args.confine(&cluster)?;
+    report("kill -9", &cluster, &job, &before, started).await?;
+
+    let (before, started) = (ids(&cluster)?, Instant::now());
+    ensure!(cluster.weir(&["rescale", "-d", "-p", "2", &job]).code == 0, "the job could not be rescaled");
+    report("rescale, its checkpoint included", &cluster, &job, &before, started).await?;
+
+    let before = ids(&cluster)?;
+    let savepoint = cluster.weir_json(&["stop", &job])["id"].as_str().context("a savepoint")?.to_owned();
+    let started = Instant::now();
+    let job = args.submit(&cluster, &script, &["-p", "1", "-s", &savepoint])?;
+    report("restore of a savepoint", &cluster, &job, &before, started).await
+}
+
+async fn report(what: &str, cluster: &Cluster, job: &str, before: &BTreeSet<String>, started: Instant) -> Result<()> {
+    let emits = |subtask: &Subtask| subtask.rows_out > 0 && !before.contains(&subtask.subtask);
+    until(|| Ok(keyed(cluster)?.iter().any(emits))).await?;
+    let first = started.elapsed().as_secs_f64();
+    // It is refused until the JobManager has heard that the job runs.
+    until(|| Ok(tokio::task::block_in_place(|| cluster.weir(&["checkpoint", job])).code == 0)).await?;
+    println!("| {what} | {first:.2} | {:.1} |", started.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Takes a checkpoint, and answers its seconds and the bytes that it has written.
+fn checkpoint(cluster: &Cluster, job: &str) -> Result<(f64, f64)> {
+    let snapshot = tokio::task::block_in_place(|| cluster.weir_json(&["checkpoint", job]));
+    let number = |name: &str| snapshot[name].as_f64().with_context(|| format!("{name} of {snapshot}"));
+    Ok(((number("ended_at_ms")? - number("started_at_ms")?) / 1e3, number("exclusive_bytes")?))
+}
+
+fn taken(cluster: &Cluster) -> Result<u64> {
+    Ok(keyed(cluster)?.iter().map(|subtask| subtask.rows_in).sum())
+}
+
+fn ids(cluster: &Cluster) -> Result<BTreeSet<String>> {
+    Ok(keyed(cluster)?.into_iter().map(|subtask| subtask.subtask).collect())
+}
+
+async fn until(holds: impl Fn() -> Result<bool>) -> Result<()> {
+    let started = Instant::now();
+    while !holds()? {
+        ensure!(started.elapsed() < PATIENCE, "the job does not get on");
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+    Ok(())
+}

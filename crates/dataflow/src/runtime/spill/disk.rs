@@ -1,0 +1,190 @@
+//! An operator's state on the disk, and the threads that work on it.
+//!
+//! The tables are lent to one job at a time, for which the operator waits. A merge runs beside that and beside the operator: it reads
+//! runs that do not change, and its result is adopted by a job.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use weir_state::Since;
+use weir_state::memory::Memory;
+use weir_state::spill::{Evicted, FrozenSpill, Layout, Limits, Loaded, Merged, SpilledTables};
+use weir_types::Result;
+use weir_types::key_range::KeyRange;
+
+use super::space::{Job, Share};
+use crate::operator::Keyed;
+
+/// With so many runs, no other is made before a merge has ended.
+const RUNS_MAX: usize = 40;
+
+/// See the module's documentation.
+pub(super) struct Disk {
+    /// All tables together, or that of each input; none while a job has them.
+    tables: Vec<SpilledTables>,
+    job: Option<Job<(Vec<SpilledTables>, Vec<Loaded>)>>,
+    /// With the place of its tables.
+    merge: Option<Job<(usize, Merged)>>,
+    waits_for_merge: bool,
+    /// A merge goes on as long as this is there.
+    alive: Arc<()>,
+    /// As of when the tables were here last.
+    pub(super) summary: Summary,
+}
+
+/// What there is on the disk.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Summary {
+    pub(super) disk_bytes: u64,
+    /// Memory that stays.
+    pub(super) index_bytes: u64,
+    /// When the first key may have to be looked at.
+    pub(super) due_ms: Option<i64>,
+}
+
+impl Disk {
+    pub(super) fn new(operator: &dyn Keyed, range: KeyRange, share: &Share) -> Self {
+        let layout = |table, appends| Layout { table, appends, lifetime_ms: operator.lifetime_ms(table) };
+        let layouts = match operator.input_tables() {
+            None => vec![layout(None, false)],
+            Some(tables) => tables.map(|(table, appends)| layout(Some(table), appends)).into(),
+        };
+        let tables = layouts.into_iter().map(|layout| SpilledTables::new(Arc::clone(&share.space.disk), range, layout));
+        let (job, merge, waits_for_merge, alive, summary) = Default::default();
+        Self { tables: tables.collect(), job, merge, waits_for_merge, alive, summary }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.summary.disk_bytes == 0
+    }
+
+    pub(super) fn is_lent(&self) -> bool {
+        self.job.is_some()
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.job.is_some() || self.waits_for_merge
+    }
+
+    pub(super) fn is_merging(&self) -> bool {
+        self.merge.is_some()
+    }
+
+    /// Memory that goes with the operator's own.
+    pub(super) fn resident_bytes(&self) -> u64 {
+        self.tables.iter().map(|tables| tables.resident_bytes() as u64).sum()
+    }
+
+    pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match (&mut self.job, &mut self.merge) {
+            (Some(job), _) => job.poll(cx),
+            (None, Some(merge)) if self.waits_for_merge => merge.poll(cx),
+            _ => Poll::Ready(()),
+        }
+    }
+
+    /// The keys that a job has brought back, if one has ended.
+    pub(super) fn collect(&mut self, share: &Share, now_ms: impl Fn() -> i64) -> Result<Option<Vec<Loaded>>> {
+        let Some((tables, loaded)) = Job::take_if_done(&mut self.job)? else { return Ok(None) };
+        self.tables = tables;
+        self.summary = Summary {
+            disk_bytes: self.tables.iter().map(SpilledTables::disk_bytes).sum(),
+            index_bytes: self.tables.iter().map(|tables| tables.index_bytes() as u64).sum(),
+            due_ms: self.tables.iter().filter_map(SpilledTables::next_due_ms).min(),
+        };
+        self.start_merge(share, now_ms());
+        Ok(Some(loaded))
+    }
+
+    /// Begins a merge, if one is due and none is under way.
+    pub(super) fn start_merge(&mut self, share: &Share, now_ms: i64) {
+        if self.merge.is_some() {
+            return;
+        }
+        let limits = share.limits(self.tables.len().max(1));
+        let mut all: Vec<_> = self.tables.iter_mut().enumerate().collect();
+        all.sort_by_key(|(_, tables)| std::cmp::Reverse(tables.runs()));
+        let due = all.into_iter().find_map(|(place, tables)| Some((place, tables.merge_due(now_ms, limits)?)));
+        self.merge = due.map(|(place, merge)| {
+            let alive = Arc::downgrade(&self.alive);
+            share.space.start_merge(move || Ok((place, merge.run(&|| alive.strong_count() > 0)?)))
+        });
+    }
+
+    /// Has a job adopt what a merge has come to, if one has ended; waits for it, if there are too many runs.
+    pub(super) fn adopt_merged(&mut self, share: &Share) -> Result<()> {
+        if let Some((place, merged)) = Job::take_if_done(&mut self.merge)? {
+            self.start(share, move |tables, limits| {
+                tables[place].adopt(merged, limits);
+                Ok(Vec::new())
+            });
+        }
+        self.waits_for_merge = self.merge.is_some() && self.tables.iter().any(|tables| tables.runs() >= RUNS_MAX);
+        Ok(())
+    }
+
+    fn start(
+        &mut self,
+        share: &Share,
+        work: impl FnOnce(&mut [SpilledTables], Limits) -> Result<Vec<Loaded>> + Send + 'static,
+    ) {
+        let mut tables = std::mem::take(&mut self.tables);
+        let limits = share.limits(tables.len());
+        self.job = Some(share.space.start(move || work(&mut tables, limits).map(|loaded| (tables, loaded))));
+    }
+
+    /// Begins to write what the operator has given up.
+    pub(super) fn evict(&mut self, share: &Share, mut evicted: Evicted) {
+        self.start(share, move |tables, limits| {
+            tables.iter_mut().try_for_each(|tables| tables.evict(&mut evicted, limits)).map(|()| Vec::new())
+        });
+    }
+
+    /// For how many of the first rows of an input, which have these hashes, the operator has what it needs. If that is not for all of
+    /// them and it is `allowed`, the others are fetched, and the answer is none.
+    pub(super) fn fetch(&mut self, share: &Share, input: usize, hashes: &[u64], allowed: bool) -> usize {
+        let (mut ready, mut missing) = (hashes.len(), vec![Vec::new(); self.tables.len()]);
+        for (place, (tables, missing)) in self.tables.iter_mut().zip(&mut missing).enumerate() {
+            if place == input && tables.layout().appends {
+                continue;
+            }
+            for (row, &hash) in hashes.iter().enumerate() {
+                if (row == 0 || hash != hashes[row - 1]) && tables.is_missing(hash) {
+                    ready = ready.min(row);
+                    if !allowed && ready > 0 {
+                        break;
+                    }
+                    missing.push(hash);
+                }
+            }
+        }
+        if ready == hashes.len() || (!allowed && ready > 0) {
+            return ready;
+        }
+        self.start(share, move |tables, limits| {
+            tables.iter_mut().zip(missing).map(|(tables, missing)| tables.load(&missing, limits)).collect()
+        });
+        0
+    }
+
+    /// Begins to fetch some keys that are due behind one time and until another.
+    pub(super) fn fetch_due(&mut self, share: &Share, span: (i64, i64)) {
+        self.start(share, move |tables, limits| {
+            tables.iter_mut().map(|tables| tables.load_due(span, limits)).collect()
+        });
+    }
+
+    /// Begins to fetch everything.
+    pub(super) fn fetch_all(&mut self, share: &Share) {
+        self.start(share, |tables, _| tables.iter_mut().map(SpilledTables::load_all).collect());
+    }
+
+    /// The synchronous part of a snapshot; none if nothing is on the disk.
+    pub(super) fn freeze(&mut self, since: Since, memory: &Memory) -> Option<Vec<FrozenSpill>> {
+        if self.is_empty() {
+            self.tables.iter_mut().for_each(SpilledTables::clear);
+            return None;
+        }
+        Some(self.tables.iter_mut().map(|tables| tables.freeze(since, memory)).collect())
+    }
+}

@@ -1,0 +1,402 @@
+//! State beyond memory, for any operator that keeps it by key.
+//!
+//! The operator knows nothing of a disk. When memory is short it is frozen, as for a snapshot, and replaced by one without state; what
+//! it had becomes a run on the disk ([`weir_state::spill`]). Before it is given rows, their keys are restored to it from the runs.
+//! Before it is told of a time, the keys that wait for it are ([`sweep`]). While nothing is on the disk, calls pass through.
+//!
+//! Invariants: the operator has all of a key before it works on it; it is frozen, and keys are restored to it, only while it has
+//! nothing more to emit; its thread never waits for a disk.
+
+mod disk;
+mod restoring;
+mod space;
+mod sweep;
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use weir_state::key_hash::hash_keys;
+use weir_state::memory::{Memory, uncounted};
+use weir_state::spill::{Evicted, Loaded, Timer};
+use weir_state::{Horizon, RestoredRows, Since};
+use weir_types::control::SpillProgress;
+use weir_types::key_range::KeyRange;
+use weir_types::{Error, Result};
+
+use crate::clock::Clock;
+use crate::element::{Batch, Watermark};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
+use crate::operators::portion::Portion;
+use crate::runtime::memory::MemoryBudget;
+use disk::Disk;
+use restoring::Restoring;
+pub(crate) use restoring::StoredState;
+use space::Share;
+pub use space::SpillSpace;
+use sweep::Sweep;
+
+/// How often a large operator without input looks whether others need its memory.
+const LOOK_INTERVAL_MS: i64 = 1000;
+/// State takes at most so many times as much in memory as on the disk, but for odd cases.
+const EXPANSION: u64 = 8;
+
+/// Makes an operator without state.
+pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
+
+/// See the module's documentation.
+pub struct Spilling {
+    operator: Box<dyn Keyed>,
+    make: Make,
+    /// What the operator has: nothing, unless it has been given rows or keys.
+    is_used: bool,
+    /// A key that it got back and that has much: giving that up would gain nothing.
+    large: Option<LargeKey>,
+    share: Share,
+    disk: Disk,
+    /// Bytes of the operator before this one, while they are being written.
+    evicting_bytes: u64,
+    /// Keys have been fetched for the rows that wait: they stay until these are processed.
+    has_fetched: bool,
+    /// Everything has been fetched for the barrier that waits.
+    has_fetched_all: bool,
+    /// Up to where all keys have been seen to, wherever they are.
+    horizon: Horizon,
+    sweep: Option<Sweep>,
+    /// No timer of a key on the disk is at or before this time.
+    swept_ms: i64,
+    /// Of the snapshot, while keys come back from one before anything else.
+    restored_from: Option<Horizon>,
+    /// While they do beside everything else.
+    restoring: Option<Restoring>,
+    /// Whether the operator itself was frozen for the checkpoint that the last one built on, and for the last one.
+    knows_changes: (bool, bool),
+    clock: Clock,
+    looked_ms: i64,
+    hashes: Vec<u64>,
+    late_rows: u64,
+    progress: SpillProgress,
+}
+
+#[derive(Clone, Copy)]
+struct LargeKey {
+    hash: u64,
+    bytes: u64,
+}
+
+impl Spilling {
+    /// An operator without state, and what makes others like it.
+    pub fn new(
+        operator: Box<dyn Keyed>,
+        make: Make,
+        range: KeyRange,
+        space: &Arc<SpillSpace>,
+        budget: &Arc<MemoryBudget>,
+    ) -> Self {
+        let share = Share::new(space, budget);
+        Self {
+            disk: Disk::new(operator.as_ref(), range, &share),
+            operator,
+            make,
+            is_used: false,
+            large: None,
+            share,
+            evicting_bytes: 0,
+            has_fetched: false,
+            has_fetched_all: false,
+            horizon: Horizon::new(range),
+            sweep: None,
+            swept_ms: i64::MIN,
+            restored_from: None,
+            restoring: None,
+            knows_changes: (false, false),
+            clock: Clock::Machine,
+            looked_ms: 0,
+            hashes: Vec::new(),
+            late_rows: 0,
+            progress: SpillProgress::default(),
+        }
+    }
+
+    /// The same, which reads processing time off another clock.
+    #[must_use]
+    pub fn with_clock(self, clock: Clock) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// Whether it is worth while, and possible: no time can pass before all keys have said what they wait for.
+    pub(crate) fn can_begin_without(&self, stored: &StoredState) -> bool {
+        self.operator.timing() == Timing::Never && self.share.are_many(stored.rows())
+    }
+
+    /// Restores its state beside the rows that it is given.
+    pub(crate) async fn restore_meanwhile(&mut self, stored: StoredState) -> Result<()> {
+        self.restoring = Some(Restoring::open(stored, &self.share.space).await?);
+        Ok(())
+    }
+
+    /// Takes over what other threads have finished, and answers whether nothing has to be waited for.
+    fn collect(&mut self) -> Result<bool> {
+        if let Some(loaded) = self.disk.collect(&self.share, || self.clock.now_ms())? {
+            self.evicting_bytes = 0;
+            loaded.into_iter().try_for_each(|loaded| self.take_back(loaded))?;
+            self.count();
+        }
+        if self.disk.is_lent() {
+            return Ok(false);
+        }
+        self.disk.adopt_merged(&self.share)?;
+        Ok(!self.disk.is_busy() && self.collect_restored()?)
+    }
+
+    fn take_back(&mut self, loaded: Loaded) -> Result<()> {
+        self.progress.misses += loaded.keys;
+        self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
+        self.progress.read_bytes += loaded.read_bytes;
+        let (large, before, mut rows) = (loaded.large, self.operator.state_bytes(), loaded.into_rows(&self.horizon));
+        if rows.len() > 0 {
+            self.is_used = true;
+            rows.try_for_each(|rows| self.operator.restore(rows))?;
+            self.operator.go_on_from(self.horizon.clone())?;
+        }
+        let bytes = self.operator.state_bytes().saturating_sub(before);
+        self.large =
+            large.map(|hash| LargeKey { hash, bytes }).into_iter().chain(self.large).max_by_key(|key| key.bytes);
+        Ok(())
+    }
+
+    /// The same for what comes of a snapshot.
+    fn collect_restored(&mut self) -> Result<bool> {
+        let Some(restoring) = &mut self.restoring else { return Ok(true) };
+        let (rows, is_amid) = (restoring.take()?, restoring.is_amid());
+        if is_amid {
+            restoring.wait();
+        }
+        self.restoring.take_if(|restoring| restoring.is_done());
+        rows.into_iter().try_for_each(|rows| self.restore(rows))?;
+        if !is_amid {
+            self.end_restore()?;
+        }
+        Ok(!is_amid)
+    }
+
+    /// The keys that have come of a snapshot are whole.
+    fn end_restore(&mut self) -> Result<()> {
+        if let Some(horizon) = self.restored_from.take() {
+            self.operator.restored(horizon.clone())?;
+            self.horizon = self.operator.released().unwrap_or(horizon).going_on();
+            self.large = None;
+            self.count();
+        }
+        Ok(())
+    }
+
+    fn count(&mut self) {
+        self.share.set(self.state_bytes(), !self.disk.is_empty());
+    }
+
+    /// Whether the operator has to give up its memory.
+    fn is_crowded(&self) -> bool {
+        let bytes = self.operator.state_bytes() + self.disk.resident_bytes();
+        let gains = self.large.is_none_or(|key| bytes > key.bytes + key.bytes / 4 || self.share.is_over_budget());
+        self.is_used && gains && self.share.is_crowded(bytes)
+    }
+
+    /// Has all that the operator holds written to the disk, where nothing is due until `seen_until_ms`, and goes on with a new one.
+    fn evict(&mut self, seen_until_ms: i64) -> Result<()> {
+        let mut timers = Vec::new();
+        if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
+            self.operator.timers(&mut |hash, due_ms| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash }));
+        }
+        self.evicting_bytes = self.operator.state_bytes() + self.disk.resident_bytes();
+        self.late_rows += self.operator.late_rows();
+        let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        self.operator = (self.make)()?;
+        self.operator.go_on_from(self.horizon.clone())?;
+        (self.is_used, self.large, self.knows_changes) = (false, None, (false, false));
+        self.disk.evict(&self.share, Evicted { tables, timers, now_ms: self.clock.now_ms() });
+        Ok(())
+    }
+
+    /// Answers so that the caller comes back when a reader of the snapshot has.
+    fn await_restore<T>(&mut self, answer: T) -> Result<T> {
+        self.restoring.iter_mut().for_each(Restoring::wait);
+        Ok(answer)
+    }
+}
+
+impl Operator for Spilling {
+    fn restore(&mut self, state: RestoredRows) -> Result<()> {
+        let (hash, before) = (state.hashes().last().copied().unwrap_or(0), self.operator.state_bytes());
+        let earlier = self.large.filter(|_| self.restored_from.is_some()).map_or(0, |key| key.bytes);
+        (self.is_used, self.restored_from) = (true, Some(state.horizon.clone()));
+        self.operator.restore(state)?;
+        // What is not whole cannot be given up; it is much only where one hash has much.
+        self.large = Some(LargeKey { hash, bytes: earlier + self.operator.state_bytes().saturating_sub(before) });
+        Ok(())
+    }
+
+    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+        self.restored_from = Some(horizon);
+        self.end_restore()
+    }
+
+    fn make_room(&mut self) -> Result<Progress> {
+        if !self.collect()? {
+            return Ok(Progress::More);
+        }
+        self.end_restore()?;
+        self.count();
+        if self.has_fetched || !self.is_crowded() {
+            return Ok(Progress::Done);
+        }
+        self.evict(self.swept_ms).map(|()| Progress::More)
+    }
+
+    /// What has been spilled once is frozen on the disk, so that a snapshot has one source. Unless it has become so little that it is
+    /// better off in memory.
+    fn prepare_freeze(&mut self) -> Result<Progress> {
+        if self.make_room()? == Progress::More {
+            return Ok(Progress::More);
+        }
+        if self.restoring.is_some() {
+            return self.await_restore(Progress::More);
+        }
+        if self.disk.is_empty() {
+            return Ok(Progress::Done);
+        }
+        if self.is_used {
+            return self.evict(self.swept_ms).map(|()| Progress::More);
+        }
+        self.disk.start_merge(&self.share, self.clock.now_ms());
+        let fits = self.share.has_room_for(self.disk.summary.disk_bytes.saturating_mul(EXPANSION));
+        if fits && !self.disk.is_merging() && !std::mem::replace(&mut self.has_fetched_all, true) {
+            self.disk.fetch_all(&self.share);
+            return Ok(Progress::More);
+        }
+        Ok(Progress::Done)
+    }
+
+    fn fetch(&mut self, input: usize, batch: &Batch, out: &mut dyn Collector) -> Result<usize> {
+        // Rows may come while the clock is being seen to.
+        if self.sweep_on(out)? == Progress::More || self.make_room()? == Progress::More {
+            return Ok(0);
+        }
+        if self.disk.is_empty() && self.restoring.is_none() {
+            return Ok(batch.len());
+        }
+        let keys = self.operator.key_columns(input).iter().map(|&key| batch.rows.column(key).clone());
+        hash_keys(&keys.collect::<Vec<_>>(), &mut self.hashes)?;
+        if let Some(restoring) = &mut self.restoring {
+            let ready = restoring.fetch(&self.hashes);
+            if ready == 0 {
+                return self.await_restore(0);
+            }
+            self.hashes.truncate(ready);
+        }
+        let ready = self.disk.fetch(&self.share, input, &self.hashes, !self.has_fetched);
+        self.has_fetched = true;
+        Ok(ready)
+    }
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        ready!(self.disk.poll_ready(cx));
+        self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
+    }
+
+    fn forget_old(&mut self) -> Result<Progress> {
+        if self.restored_from.is_some() { Ok(Progress::Done) } else { self.operator.forget_old() }
+    }
+
+    fn portion(&self, batch: &Batch) -> Result<Portion> {
+        self.operator.portion(batch)
+    }
+
+    fn process(&mut self, _batch: Batch, _out: &mut dyn Collector) -> Result<()> {
+        Err(Error::internal("rows came without their input"))
+    }
+
+    fn process_input(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
+        (self.is_used, self.has_fetched) = (true, false);
+        self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
+        let progress = self.operator.process_input(input, batch, out);
+        self.count();
+        progress
+    }
+
+    fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        self.operator.resume(out)
+    }
+
+    fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
+        if self.operator.timing() == Timing::Never {
+            return Ok(Progress::Done);
+        }
+        self.sweep_to(Sweep::to_watermark(watermark, self.operator.timing()), out)
+    }
+
+    fn timer_ms(&self) -> Option<i64> {
+        if self.sweep.is_some() || self.disk.is_busy() {
+            return Some(i64::MIN);
+        }
+        let interval_ms = match self.restoring {
+            // As soon as input has had its turn.
+            Some(_) => Some(1),
+            None => (self.share.is_large(self.state_bytes()) || self.disk.is_merging()).then_some(LOOK_INTERVAL_MS),
+        };
+        let on_disk = self.disk.summary.due_ms.filter(|_| self.goes_by_clock());
+        [self.operator.timer_ms(), on_disk, interval_ms.map(|ms| self.looked_ms + ms)].into_iter().flatten().min()
+    }
+
+    fn on_clock(&mut self, now_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
+        self.looked_ms = now_ms;
+        if self.goes_by_clock() {
+            return self.sweep_to(Sweep::to_clock(now_ms), out);
+        }
+        if self.make_room()? == Progress::More {
+            return Ok(Progress::More);
+        }
+        self.await_restore(Progress::Done)
+    }
+
+    fn horizon(&self) -> Option<Horizon> {
+        if self.disk.is_empty() { self.operator.horizon() } else { self.operator.released() }
+    }
+
+    fn delay_ms(&self) -> i64 {
+        self.operator.delay_ms()
+    }
+
+    fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
+        if self.disk.is_lent() || self.restoring.is_some() || (self.is_used && !self.disk.is_empty()) {
+            return Err(Error::internal("a barrier came while state was on its way to the disk, or from it"));
+        }
+        self.has_fetched_all = false;
+        if let Some(spilled) = self.disk.freeze(since, memory) {
+            return Ok(Frozen { tables: Vec::new(), spilled });
+        }
+        let knows_changes = match since {
+            Since::Start => false,
+            Since::LastFreeze => self.knows_changes.1,
+            Since::SameAsLast => self.knows_changes.0,
+        };
+        self.knows_changes = (knows_changes, true);
+        self.operator.freeze(if knows_changes { since } else { Since::Start }, memory)
+    }
+
+    fn state_bytes(&self) -> u64 {
+        self.operator.state_bytes() + self.evicting_bytes + self.disk.resident_bytes() + self.disk.summary.index_bytes
+    }
+
+    fn late_rows(&self) -> u64 {
+        self.late_rows + self.operator.late_rows()
+    }
+
+    fn spillable(&self) -> Spillable {
+        let stays = self.disk.summary.index_bytes + self.large.map_or(0, |key| key.bytes);
+        Spillable { bytes: self.state_bytes().saturating_sub(stays), large_key: self.large.map(|key| key.hash) }
+    }
+
+    fn spill_progress(&self) -> SpillProgress {
+        SpillProgress { disk_bytes: self.disk.summary.disk_bytes, ..self.progress }
+    }
+}

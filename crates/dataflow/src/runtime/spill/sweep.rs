@@ -1,0 +1,94 @@
+//! Time passes for keys that are on the disk, too.
+//!
+//! Those that are due come back to the operator before it is told of the time. If they do not all fit, it is told with as many as do,
+//! and is spilled; the next operator begins at the old time again, with the next keys. So every key goes through the same times as if
+//! it were in memory, while results of different keys may come in another order.
+
+use weir_types::Result;
+
+use super::Spilling;
+use crate::element::Watermark;
+use crate::operator::{Collector, Operator, Progress, Timing};
+
+/// A time that is being come to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sweep {
+    time: Time,
+    /// Up to where timers go off; none: they are of another time.
+    until_ms: Option<i64>,
+    /// The operator has been told, and has more to emit.
+    is_firing: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Time {
+    Event(Watermark),
+    Clock(i64),
+}
+
+impl Sweep {
+    pub(super) fn to_watermark(watermark: Watermark, timing: Timing) -> Self {
+        let fires = timing == Timing::EventTime || (timing == Timing::ClockOrEnd && watermark == Watermark::MAX);
+        Self { time: Time::Event(watermark), until_ms: fires.then_some(watermark.0), is_firing: false }
+    }
+
+    pub(super) fn to_clock(now_ms: i64) -> Self {
+        Self { time: Time::Clock(now_ms), until_ms: Some(now_ms), is_firing: false }
+    }
+}
+
+impl Spilling {
+    pub(super) fn goes_by_clock(&self) -> bool {
+        matches!(self.operator.timing(), Timing::Clock | Timing::ClockOrEnd)
+    }
+
+    /// Begins a sweep, unless one is under way, and takes a step of it.
+    pub(super) fn sweep_to(&mut self, sweep: Sweep, out: &mut dyn Collector) -> Result<Progress> {
+        if self.sweep.is_none() {
+            if self.make_room()? == Progress::More {
+                return Ok(Progress::More);
+            }
+            self.sweep = Some(sweep);
+        }
+        self.sweep_on(out)
+    }
+
+    /// Takes a step of the sweep that is under way, if one is.
+    pub(super) fn sweep_on(&mut self, out: &mut dyn Collector) -> Result<Progress> {
+        let Some(sweep) = self.sweep else { return Ok(Progress::Done) };
+        if !sweep.is_firing {
+            if !self.collect()? {
+                return Ok(Progress::More);
+            }
+            if let Some(until_ms) = self.due_on_disk(sweep).filter(|_| !self.is_crowded()) {
+                self.disk.fetch_due(&self.share, (self.swept_ms, until_ms));
+                return Ok(Progress::More);
+            }
+        }
+        let progress = match sweep.time {
+            Time::Event(watermark) => self.operator.advance(watermark, out)?,
+            Time::Clock(now_ms) => self.operator.on_clock(now_ms, out)?,
+        };
+        self.sweep = Some(Sweep { is_firing: progress == Progress::More, ..sweep });
+        self.count();
+        if progress == Progress::More {
+            return Ok(Progress::More);
+        }
+        if let Some(until_ms) = self.due_on_disk(sweep) {
+            return self.evict(until_ms).map(|()| Progress::More);
+        }
+        self.sweep = None;
+        // The end of all input says nothing about the clock, nor is anything left that waits for it.
+        self.swept_ms =
+            sweep.until_ms.filter(|until_ms| *until_ms < i64::MAX).map_or(self.swept_ms, |ms| ms.max(self.swept_ms));
+        if let Some(released) = self.operator.released() {
+            self.horizon.advance(released.least_ms());
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Until when timers go off in a sweep, if some on the disk do.
+    fn due_on_disk(&self, sweep: Sweep) -> Option<i64> {
+        sweep.until_ms.filter(|until_ms| self.disk.summary.due_ms.is_some_and(|due_ms| due_ms <= *until_ms))
+    }
+}

@@ -1,0 +1,83 @@
+//! Makes the operators that keep state by key; one that spills needs a new one, without state, each time.
+
+use std::sync::Arc;
+
+use arrow_schema::SchemaRef;
+use weir_types::graph::{JobGraph, Operator, OperatorSpec, WindowSpec};
+use weir_types::key_range::KeyRange;
+use weir_types::{Error, Result};
+
+use crate::clock::Clock;
+use crate::operator::Keyed;
+use crate::operators::group::GroupAggregate;
+use crate::operators::join::Join;
+use crate::operators::pattern::Matches;
+use crate::operators::ttl::StateTtl;
+use crate::operators::window::WindowAggregate;
+use crate::operators::window::session::SessionAggregate;
+use crate::operators::{over, rank};
+use crate::runtime::exchange::BatchLimits;
+use crate::runtime::spill::Make;
+
+/// The schema of one of an operator's inputs.
+pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: usize) -> Result<&'g SchemaRef> {
+    graph.input_schema(operator.id, input).ok_or_else(|| Error::internal("it has no input to take a schema from"))
+}
+
+/// What makes an operator for a range of keys, with a clock to read processing time off; none if it keeps no state by key.
+///
+/// # Errors
+/// `INTERNAL` if it has no input.
+pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clock) -> Result<Option<Make>> {
+    let rows = BatchLimits::default().rows;
+    let uid = operator.uid.as_deref().unwrap_or_default();
+    let ttl = |ttl_ms| StateTtl { ttl_ms, clock: clock.clone() };
+    let (input, output) = (|input| input_schema(graph, operator, input).cloned(), Arc::clone(&operator.schema));
+    let output = move || Arc::clone(&output);
+    Ok(Some(match &operator.spec {
+        OperatorSpec::WindowAggregate(spec) => {
+            let (spec, input, clock) = (spec.clone(), input(0)?, clock.clone());
+            match spec.window {
+                WindowSpec::Session { .. } => boxed(move || {
+                    Ok(SessionAggregate::new(&spec, &input, output(), range, rows)?.with_clock(clock.clone()))
+                }),
+                _ => boxed(move || {
+                    Ok(WindowAggregate::new(&spec, Arc::clone(&input), output(), range, rows)?
+                        .with_clock(clock.clone()))
+                }),
+            }
+        }
+        OperatorSpec::GroupAggregate(spec) => {
+            // Event time says when groups of windows go.
+            let ttl = ttl(graph.options.state_ttl_ms(uid).filter(|_| spec.window_end.is_none()));
+            let (spec, input) = (spec.clone(), input(0)?);
+            boxed(move || GroupAggregate::new(&spec, &input, output(), range)?.with_ttl(&ttl))
+        }
+        OperatorSpec::Rank(spec) => {
+            let (spec, input, ttl) = (spec.clone(), input(0)?, ttl(graph.options.state_ttl_ms(uid)));
+            Box::new(move || rank::build(&spec, &input, output(), range, &ttl))
+        }
+        OperatorSpec::Over(spec) => {
+            let (spec, input, ttl) = (spec.clone(), input(0)?, ttl(graph.options.state_ttl_ms(uid)));
+            Box::new(move || over::build(&spec, &input, output(), range, &ttl))
+        }
+        OperatorSpec::Pattern(spec) => {
+            let (spec, input) = (spec.clone(), input(0)?);
+            boxed(move || Matches::new(&spec, &input, output(), range))
+        }
+        OperatorSpec::Join(spec) => {
+            let (spec, inputs, ttls) = (spec.clone(), [input(0)?, input(1)?], graph.options.join_ttls_ms(uid).map(ttl));
+            boxed(move || Join::new(&spec, inputs.each_ref(), output(), range)?.with_ttl(&ttls))
+        }
+        OperatorSpec::Source(_)
+        | OperatorSpec::Calc(_)
+        | OperatorSpec::LocalAggregate(_)
+        | OperatorSpec::LookupJoin(_)
+        | OperatorSpec::Unnest(_)
+        | OperatorSpec::Sink(_) => return Ok(None),
+    }))
+}
+
+fn boxed<T: Keyed + 'static>(make: impl Fn() -> Result<T> + 'static) -> Make {
+    Box::new(move || Ok(Box::new(make()?)))
+}

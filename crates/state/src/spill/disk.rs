@@ -1,0 +1,138 @@
+//! The disk that state is spilled to.
+//!
+//! Invariants: every byte is counted before it is written, and given back with its file. Files have no names, so the kernel frees
+//! them with the last handle, however the process ends, and no other process can open them.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::fs::{Advice, fadvise};
+use weir_types::{Code, Error, Result};
+
+/// A directory, and how much may lie there; all operators of a TaskManager share it.
+#[derive(Debug)]
+pub struct SpillDisk {
+    directory: PathBuf,
+    limit: u64,
+    used: AtomicU64,
+    written: AtomicU64,
+}
+
+impl SpillDisk {
+    /// No more than `limit` bytes in `directory`, which is made when it is needed.
+    pub fn new(directory: impl Into<PathBuf>, limit: u64) -> Arc<Self> {
+        Arc::new(Self { directory: directory.into(), limit, used: AtomicU64::new(0), written: AtomicU64::new(0) })
+    }
+
+    /// Where it is.
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Bytes that lie there.
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that were ever written there.
+    pub fn written(&self) -> u64 {
+        self.written.load(Ordering::Relaxed)
+    }
+
+    /// Finds out whether files can be made there.
+    ///
+    /// # Errors
+    /// `IO`, `RESOURCE_EXHAUSTED`.
+    pub fn check(self: &Arc<Self>) -> Result<()> {
+        self.create().map(drop)
+    }
+
+    pub(super) fn create(self: &Arc<Self>) -> Result<SpillFile> {
+        let file = std::fs::create_dir_all(&self.directory).and_then(|()| tempfile::tempfile_in(&self.directory));
+        let file = file.map_err(|error| self.failed("keep", &error))?;
+        // Only an advice: reading ahead of a key would push others out of the cache.
+        let _advised = fadvise(&file, 0, None, Advice::Random);
+        Ok(SpillFile { file, disk: Arc::clone(self), bytes: 0 })
+    }
+
+    fn failed(&self, what: &str, error: &io::Error) -> Error {
+        let failure = Error::io(format!("could not {what} state in {}", self.directory.display()), error);
+        failure.with_hint("Set the TaskManager's state.directory to a disk that it can write to, and that has room.")
+    }
+
+    pub(super) fn damaged(&self) -> Error {
+        // Not `CORRUPT`, which would be held against a snapshot.
+        Error::new(Code::Io, format!("state in {} is not what was written there", self.directory.display()))
+            .with_hint("The job goes on from its last snapshot. If this happens again, replace the disk.")
+    }
+}
+
+/// A file that is written from its start to its end, and read anywhere.
+#[derive(Debug)]
+pub(super) struct SpillFile {
+    file: File,
+    pub(super) disk: Arc<SpillDisk>,
+    bytes: u64,
+}
+
+impl SpillFile {
+    pub(super) fn len(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> Result<()> {
+        let (more, disk) = (bytes.len() as u64, &self.disk);
+        self.bytes += more;
+        let used = disk.used.fetch_add(more, Ordering::Relaxed) + more;
+        if used > disk.limit {
+            return Err(Error::new(Code::ResourceExhausted, "state exceeds the TaskManager's disk budget")
+                .with_detail(format!("{used} of {} bytes are wanted in {}", disk.limit, disk.directory.display()))
+                .with_hint(
+                    "Raise state.disk_budget, or the job's parallelism over more TaskManagers; or give its state a time \
+                     to live.",
+                ));
+        }
+        disk.written.fetch_add(more, Ordering::Relaxed);
+        self.file.write_all(bytes).map_err(|error| disk.failed("write", &error))
+    }
+
+    pub(super) fn read(&self, offset: u64, into: &mut [u8]) -> Result<()> {
+        self.file.read_exact_at(into, offset).map_err(|error| self.disk.failed("read", &error))
+    }
+
+    /// Reads what the kernel has at hand, and answers whether that was all. If not, the disk is asked for it meanwhile: so many reads
+    /// are under way at once.
+    #[cfg(target_os = "linux")]
+    pub(super) fn read_at_hand(&self, offset: u64, into: &mut [u8]) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let wanted = into.len();
+        if preadv2(&self.file, &mut [io::IoSliceMut::new(into)], offset, ReadWriteFlags::NOWAIT) == Ok(wanted) {
+            return true;
+        }
+        let _advised = fadvise(&self.file, offset, std::num::NonZeroU64::new(wanted as u64), Advice::WillNeed);
+        false
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub(super) fn read_at_hand(&self, _offset: u64, _into: &mut [u8]) -> bool {
+        false
+    }
+
+    /// Changes a byte, as a failing disk would.
+    #[cfg(test)]
+    pub(super) fn flip(&self, offset: u64) {
+        let mut byte = [0];
+        self.read(offset, &mut byte).unwrap();
+        self.file.write_all_at(&[!byte[0]], offset).unwrap();
+    }
+}
+
+impl Drop for SpillFile {
+    fn drop(&mut self) {
+        self.disk.used.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}

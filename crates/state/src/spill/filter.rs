@@ -1,0 +1,93 @@
+//! Which hashes a run may have: a Bloom filter that has all bits of a hash in one word, so that asking reads memory once (Putze,
+//! Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007).
+//!
+//! Words are in the order of their hashes, so two neighbours can become one: a filter gives up memory without being made anew.
+
+use weir_types::key_range::KeyRange;
+
+/// About one absent hash in a hundred is taken for present with so many.
+const BITS_PER_KEY: usize = 12;
+/// With fewer, most are.
+const BITS_PER_KEY_MIN: usize = 2;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(super) struct Filter {
+    /// None: any hash may be there.
+    words: Vec<u64>,
+    first: u64,
+    /// Stretches the subtask's hashes over all 64 bits.
+    stretch: u64,
+    /// How many words there were at first, and how often they were halved.
+    made: u64,
+    halved: u32,
+}
+
+impl Filter {
+    /// For so many hashes of a range at most.
+    pub(super) fn new(range: KeyRange, keys: usize, bytes_max: usize) -> Self {
+        let words = (keys * BITS_PER_KEY / u64::BITS as usize).min(bytes_max / size_of::<u64>()).max(1);
+        let stretch = u64::MAX / (range.end() - range.start()).max(1);
+        Self { words: vec![0; words], first: range.start(), stretch, made: words as u64, halved: 0 }
+    }
+
+    #[inline]
+    fn place(&self, hash: u64) -> (usize, u64) {
+        let stretched = hash.wrapping_sub(self.first).wrapping_mul(self.stretch);
+        let word = ((u128::from(stretched) * u128::from(self.made)) >> u64::BITS) as usize;
+        (word >> self.halved, (0..4).fold(0, |bits, part| bits | 1 << ((hash >> (6 * part)) % 64)))
+    }
+
+    #[inline]
+    pub(super) fn insert(&mut self, hash: u64) {
+        let (word, bits) = self.place(hash);
+        self.words[word] |= bits;
+    }
+
+    #[inline]
+    pub(super) fn may_have(&self, hash: u64) -> bool {
+        let (word, bits) = self.place(hash);
+        self.words.get(word).is_none_or(|word| word & bits == bits)
+    }
+
+    /// Gives up what so few hashes, which are all that came, do not need.
+    pub(super) fn fit(&mut self, keys: usize) {
+        while self.words.len() > 1 && self.bytes() * 8 >= 2 * keys * BITS_PER_KEY {
+            self.halve(keys);
+        }
+    }
+
+    /// Takes half of the memory from now on; none, if so many hashes would fill that.
+    pub(super) fn halve(&mut self, keys: usize) {
+        let is_of_use = self.words.len() > 1 && self.bytes() * 8 >= 2 * keys * BITS_PER_KEY_MIN;
+        let pairs = self.words.chunks(2).filter(|_| is_of_use);
+        self.words = pairs.map(|pair| pair.iter().fold(0, |both, word| both | word)).collect();
+        self.halved += 1;
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        size_of_val(self.words.as_slice())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::*;
+
+    #[test]
+    fn no_hash_is_lost_however_small_a_filter_becomes_and_few_others_pass_at_first() {
+        let range = KeyRange::new(1 << 62, (1 << 63) - 1).unwrap();
+        let mut hashes = (0_u64..).map(|key| xxh3_64(&key.to_le_bytes())).filter(|hash| range.contains(*hash));
+        let present: Vec<u64> = hashes.by_ref().take(10_000).collect();
+        let mut filter = Filter::new(range, present.len(), usize::MAX);
+        present.iter().for_each(|hash| filter.insert(*hash));
+        let mistaken = hashes.take(10_000).filter(|hash| filter.may_have(*hash)).count();
+        assert!(mistaken < 200, "{mistaken}");
+        while filter.bytes() > 0 {
+            filter.halve(present.len());
+            assert!(present.iter().all(|hash| filter.may_have(*hash)));
+        }
+    }
+}

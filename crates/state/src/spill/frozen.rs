@@ -1,0 +1,143 @@
+//! Spilled tables as of a barrier, and the files that a snapshot has of them.
+//!
+//! They are the same files as those of tables in memory. What has changed is told by whole keys: the rows of every key that was given
+//! up since the checkpoint before, and tombstones of nothing but a hash for those whose older rows they replace.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, UInt64Array};
+use arrow::datatypes::Field;
+use weir_types::Result;
+use weir_types::snapshot::{SHARED_PREFIX, StateFile};
+
+use super::merge::visit;
+use super::rows::{Decoder, Table, hash_field};
+use super::run::{RunFile, Stamp};
+use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, EXTENSION, delete_files};
+use crate::format::writer::TableWriter;
+use crate::snapshot::store::SnapshotStore;
+use crate::tables::memory::{Held, Memory};
+
+/// Runs that stay on the disk as long as this does.
+#[derive(Debug)]
+pub struct FrozenSpill {
+    pub(super) runs: Vec<Arc<RunFile>>,
+    pub(super) tables: Vec<Table>,
+    /// The checkpoint that this one builds on has the entries up to here; none: all is to be written.
+    pub(super) base: Option<Stamp>,
+    pub(super) memory: Memory,
+}
+
+/// Where files go.
+pub(crate) struct Destination<'a> {
+    pub(crate) store: &'a dyn SnapshotStore,
+    pub(crate) prefix: &'a str,
+    pub(crate) wanted: &'a dyn Fn() -> bool,
+    /// Gets every file that is finished.
+    pub(crate) written: &'a mut Vec<StateFile>,
+}
+
+/// Writes spilled tables whole, as [`crate::write_tables_while`] does those in memory.
+///
+/// # Errors
+/// As that.
+pub fn write_spilled(
+    spilled: &[FrozenSpill],
+    store: &dyn SnapshotStore,
+    prefix: &str,
+    wanted: &dyn Fn() -> bool,
+) -> Result<Vec<StateFile>> {
+    if !prefix.starts_with(SHARED_PREFIX) {
+        store.prepare()?;
+    }
+    let mut files = Vec::new();
+    let mut to = Destination { store, prefix, wanted, written: &mut files };
+    let written = spilled.iter().try_for_each(|spilled| spilled.write(None, &|_| false, &mut to));
+    if let Err(error) = written.and_then(|()| store.sync()) {
+        // Should this fail too, they are swept with the snapshot.
+        let _swept_later = delete_files(store, &files);
+        return Err(error);
+    }
+    Ok(files)
+}
+
+impl FrozenSpill {
+    pub(crate) fn table_names(&self) -> impl Iterator<Item = &str> {
+        self.tables.iter().map(|table| table.name.as_str())
+    }
+
+    /// Whether it is known what has changed.
+    pub(crate) fn knows_changes(&self) -> bool {
+        self.base.is_some()
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Writes what has changed, or all if that is not known; tombstones only for the tables of which `has_rows` is true.
+    pub(crate) fn write_changes(&self, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
+        self.write(self.base, has_rows, to)
+    }
+
+    fn write(&self, base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
+        // A block of each table as it grows, and as it is encoded.
+        let _held = Held::new(&self.memory, 2 * self.tables.len() * BLOCK_BYTES);
+        let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
+        let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
+        let (store, prefix) = (to.store, to.prefix);
+        let file = |kind: &str, table: &'_ Table, fields: Vec<Field>| {
+            let (path, table) = (format!("{prefix}{kind}-{}{EXTENSION}", table.name), table.name.clone());
+            File { store, path, table, fields, writer: None }
+        };
+        let fields = |table: &Table| table.schema.fields().iter().map(|field| Field::clone(field)).collect();
+        let mut rows: Vec<File<'_>> = self.tables.iter().map(|table| file("", table, fields(table))).collect();
+        let with_rows = self.tables.iter().filter(|table| base.is_some() && has_rows(&table.name));
+        let mut gone: Vec<File<'_>> = with_rows.map(|table| file(".gone", table, vec![hash_field()])).collect();
+        let (mut decoder, mut replaced) = (Decoder::new(&self.tables), Vec::new());
+        let mut emit = |table: usize, batch: arrow::array::RecordBatch| rows[table].write(batch.columns());
+        let mut bury = |replaced: &mut Vec<u64>| {
+            let hashes: ArrayRef = Arc::new(UInt64Array::from(std::mem::take(replaced)));
+            gone.iter_mut()
+                .filter(|_| !hashes.is_empty())
+                .try_for_each(|file| file.write(std::slice::from_ref(&hashes)))
+        };
+        visit(&runs, to.wanted, |entry| {
+            if !is_new(entry.stamp) {
+                return Ok(());
+            }
+            replaced.extend(entry.replaces.then_some(entry.hash));
+            if replaced.len() == BLOCK_ROWS {
+                bury(&mut replaced)?;
+            }
+            decoder.add(entry.hash, entry.rows, &mut emit)
+        })?;
+        bury(&mut replaced)?;
+        decoder.finish(&mut emit)?;
+        for (files, deletes) in [(gone, true), (rows, false)] {
+            for writer in files.into_iter().filter_map(|file| file.writer) {
+                to.written.push(StateFile { deletes, ..writer.finish()? });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A file that is made when it gets its first rows.
+struct File<'a> {
+    store: &'a dyn SnapshotStore,
+    path: String,
+    table: String,
+    fields: Vec<Field>,
+    writer: Option<TableWriter>,
+}
+
+impl File<'_> {
+    fn write(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        let writer = match self.writer.take() {
+            Some(writer) => writer,
+            None => TableWriter::create(self.store, self.path.clone(), &self.table, self.fields.clone())?,
+        };
+        self.writer.insert(writer).write(columns)
+    }
+}

@@ -1,0 +1,115 @@
+//! What several runs come to together, and making one of them.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
+use std::sync::Arc;
+
+use weir_types::Result;
+use weir_types::key_range::KeyRange;
+
+use super::disk::SpillDisk;
+use super::run::{Entry, Expected, Run, RunFile, RunWriter, Scan, Stamp};
+use super::timers::{Timer, Timers};
+use crate::format::file::check_wanted;
+
+/// After so many entries it is asked whether more are wanted.
+const ASKED_EVERY: u32 = 4096;
+
+/// Shows the entries of runs, the oldest of which comes first, that no newer one replaces: by hash, the newest of each first.
+pub(super) fn visit(
+    runs: &[Arc<RunFile>],
+    wanted: &dyn Fn() -> bool,
+    mut show: impl FnMut(Entry<'_>) -> Result<()>,
+) -> Result<()> {
+    let mut scans: Vec<Scan> = runs.iter().rev().map(|run| Scan::new(run, 0..run.entries_end)).collect();
+    let mut heads = BinaryHeap::new();
+    for (age, scan) in scans.iter_mut().enumerate() {
+        heads.extend(scan.peek()?.map(|hash| Reverse((hash, age))));
+    }
+    let (mut replaced, mut seen) = (None, 0_u32);
+    while let Some(mut head) = heads.peek_mut() {
+        if seen.is_multiple_of(ASKED_EVERY) {
+            check_wanted(wanted)?;
+        }
+        seen = seen.wrapping_add(1);
+        let Reverse((hash, age)) = *head;
+        let entry = scans[age].take()?;
+        if replaced != Some(hash) {
+            replaced = entry.replaces.then_some(hash);
+            show(entry)?;
+        }
+        match scans[age].peek()? {
+            Some(next) => *head = Reverse((next, age)),
+            None => drop(PeekMut::pop(head)),
+        }
+    }
+    Ok(())
+}
+
+/// Runs that follow one another and are to become one, while all of them are read on.
+#[derive(Debug)]
+pub struct Merge {
+    pub(super) disk: Arc<SpillDisk>,
+    pub(super) range: KeyRange,
+    /// Which of the runs.
+    pub(super) places: Range<usize>,
+    pub(super) files: Vec<Arc<RunFile>>,
+    pub(super) timers: Vec<Timers>,
+    pub(super) expected: Expected,
+    pub(super) level: u32,
+    /// What may be left out, as there are no older runs; none: there are.
+    pub(super) purge: Option<Purge>,
+    /// Bytes of entries that were replaced, if all runs are merged.
+    pub(super) garbage: Option<u64>,
+}
+
+/// What is not needed in the oldest run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Purge {
+    /// That keys have gone until then, no checkpoint has to be told.
+    pub(super) told_until: Stamp,
+    /// Older rows have outlived their time.
+    pub(super) lives_from: Stamp,
+}
+
+/// What has become of a [`Merge`].
+#[derive(Debug)]
+pub struct Merged {
+    pub(super) places: Range<usize>,
+    pub(super) run: Option<Run>,
+    /// Rows have been left out for their age, which checkpoints still have.
+    pub(super) has_expired: bool,
+    pub(super) garbage: Option<u64>,
+}
+
+impl Merge {
+    /// Writes the new run, as long as it is wanted. Blocks.
+    ///
+    /// # Errors
+    /// `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`.
+    pub fn run(mut self, wanted: &dyn Fn() -> bool) -> Result<Merged> {
+        let mut writer = RunWriter::new(&self.disk, self.range, self.expected)?;
+        let mut has_expired = false;
+        visit(&self.files, wanted, |entry| {
+            let is_needless = self.purge.is_some_and(|Purge { told_until, lives_from }| match entry.rows {
+                [] => entry.stamp <= told_until,
+                _ => entry.stamp < lives_from && entry.due_ms.is_none(),
+            });
+            has_expired |= is_needless && !entry.rows.is_empty();
+            if is_needless { Ok(()) } else { writer.push(entry) }
+        })?;
+        let run = writer.finish(self.level, || earliest(&mut self.timers))?;
+        Ok(Merged { places: self.places, run, has_expired, garbage: self.garbage })
+    }
+}
+
+/// Takes the earliest timer from all that have it.
+fn earliest(all: &mut [Timers]) -> Result<Option<Timer>> {
+    let earliest = all.iter().filter_map(Timers::peek).min();
+    for timers in all.iter_mut().filter(|timers| earliest.is_some() && timers.peek() == earliest) {
+        timers.take_until(i64::MAX)?;
+    }
+    Ok(earliest)
+}

@@ -1,0 +1,188 @@
+//! The rows of an entry as bytes, and back as columns.
+//!
+//! ```text
+//! rows    for each table that has any: its number, how many rows, the rows
+//! row     a bit for each column, set for a null; then the other values
+//! ```
+//!
+//! Words are varints, floating point as its bits; a decimal is two of them; bytes have their number before them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, NullBufferBuilder, RecordBatch, UInt64Array};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use weir_types::{Error, Result};
+
+use super::bytes::{Reader, put, put_signed};
+use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, HASH_COLUMN};
+use crate::snapshot::gather::Gathered;
+use crate::tables::frozen::FrozenTable;
+use crate::tables::values::{Form, Values, arrow_error};
+
+/// A table that has been spilled.
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    pub(super) name: String,
+    /// As in snapshots: the hash, then what the operator keeps.
+    pub(super) schema: SchemaRef,
+    /// Of the columns behind the hash.
+    forms: Vec<Form>,
+}
+
+impl Table {
+    pub(super) fn of(table: &FrozenTable) -> Result<Self> {
+        let fields = || table.columns.iter().map(|(field, _)| field.clone());
+        let forms = fields().map(|field| Form::of_key(field.data_type())).collect::<Result<_>>()?;
+        let schema = Schema::new(std::iter::once(hash_field()).chain(fields()).collect::<Vec<_>>());
+        Ok(Self { name: table.name.clone(), schema: Arc::new(schema), forms })
+    }
+
+    /// Appends rows whose values are in these places; the table has this number.
+    pub(super) fn encode(&self, number: usize, columns: &[Gathered<'_>], places: Range<usize>, into: &mut Vec<u8>) {
+        put(into, number as u64);
+        put(into, places.len() as u64);
+        for place in places {
+            let nulls = into.len();
+            into.resize(nulls + self.forms.len().div_ceil(8), 0);
+            for (column, (values, form)) in columns.iter().zip(&self.forms).enumerate() {
+                match (form, values.is_null(place)) {
+                    (Form::Word | Form::Float, false) => put_signed(into, values.words[place]),
+                    (Form::Wide, false) => {
+                        // Most decimals fit into the lower half, and then the other is zero.
+                        let (wide, low) = (values.wides[place], values.wides[place] as i64);
+                        put_signed(into, low);
+                        put_signed(into, (wide.wrapping_sub(low.into()) >> i64::BITS) as i64);
+                    }
+                    (Form::Bytes, _) if values.bytes[place].is_some() => {
+                        let bytes = values.bytes[place].unwrap_or_default();
+                        put(into, bytes.len() as u64);
+                        into.extend_from_slice(bytes);
+                    }
+                    _ => into[nulls + column / 8] |= 1 << (column % 8),
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn hash_field() -> Field {
+    Field::new(HASH_COLUMN, DataType::UInt64, false)
+}
+
+/// Takes a batch of the table with a number.
+pub(super) type Emit<'a> = &'a mut dyn FnMut(usize, RecordBatch) -> Result<()>;
+
+/// Makes batches of entries' rows, none longer than a block of a snapshot.
+pub(super) struct Decoder<'t> {
+    tables: Vec<Growing<'t>>,
+}
+
+/// The next batch of a table.
+struct Growing<'t> {
+    table: &'t Table,
+    hashes: Vec<u64>,
+    columns: Vec<Column>,
+    bytes: usize,
+}
+
+/// Values so far, in the one list that their form has.
+struct Column {
+    form: Form,
+    nulls: NullBufferBuilder,
+    words: Vec<i64>,
+    wides: Vec<i128>,
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl<'t> Decoder<'t> {
+    pub(super) fn new(tables: &'t [Table]) -> Self {
+        let column = |&form: &Form| {
+            let (words, wides, bytes, ends) = Default::default();
+            Column { form, nulls: NullBufferBuilder::new(0), words, wides, bytes, ends }
+        };
+        let growing = |table: &'t Table| {
+            let columns = table.forms.iter().map(column).collect();
+            Growing { table, hashes: Vec::new(), columns, bytes: 0 }
+        };
+        Self { tables: tables.iter().map(growing).collect() }
+    }
+
+    pub(super) fn add(&mut self, hash: u64, rows: &[u8], emit: Emit<'_>) -> Result<()> {
+        let unreadable = || Error::internal("spilled rows do not fit their tables");
+        let mut bytes = Reader(rows);
+        while !bytes.0.is_empty() {
+            let (number, rows) = bytes.number().zip(bytes.number()).ok_or_else(unreadable)?;
+            let table = self.tables.get_mut(number as usize).ok_or_else(unreadable)?;
+            for _ in 0..rows {
+                table.add(hash, &mut bytes).ok_or_else(unreadable)?;
+                if table.hashes.len() == BLOCK_ROWS || table.bytes >= BLOCK_BYTES {
+                    emit(number as usize, table.take()?)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self, emit: Emit<'_>) -> Result<()> {
+        let mut tables = self.tables.into_iter().enumerate().filter(|(_, table)| !table.hashes.is_empty());
+        tables.try_for_each(|(number, mut table)| emit(number, table.take()?))
+    }
+}
+
+impl Growing<'_> {
+    #[inline]
+    fn add(&mut self, hash: u64, bytes: &mut Reader<'_>) -> Option<()> {
+        let (before, nulls) = (bytes.0.len(), bytes.take(self.columns.len().div_ceil(8))?);
+        for (place, column) in self.columns.iter_mut().enumerate() {
+            let is_there = nulls[place / 8] >> (place % 8) & 1 == 0;
+            column.nulls.append(is_there);
+            match column.form {
+                Form::Word | Form::Float => column.words.push(if is_there { bytes.signed()? } else { 0 }),
+                Form::Wide => {
+                    let (low, high) = if is_there { (bytes.signed()?, bytes.signed()?) } else { (0, 0) };
+                    column.wides.push((i128::from(high) << i64::BITS).wrapping_add(low.into()));
+                }
+                Form::Bytes => {
+                    column.bytes.extend_from_slice(if is_there { bytes.counted()? } else { &[] });
+                    column.ends.push(column.bytes.len());
+                }
+            }
+        }
+        self.hashes.push(hash);
+        self.bytes += before - bytes.0.len() + self.columns.len() * size_of::<u64>();
+        Some(())
+    }
+
+    fn take(&mut self) -> Result<RecordBatch> {
+        self.bytes = 0;
+        let mut arrays: Vec<ArrayRef> = vec![Arc::new(UInt64Array::from(std::mem::take(&mut self.hashes)))];
+        for (column, field) in self.columns.iter_mut().zip(&self.table.schema.fields()[1..]) {
+            arrays.push(column.take(field.data_type())?);
+        }
+        RecordBatch::try_new(Arc::clone(&self.table.schema), arrays)
+            .map_err(|error| arrow_error("spilled rows do not fit their table", &error))
+    }
+}
+
+impl Column {
+    fn take(&mut self, data_type: &DataType) -> Result<ArrayRef> {
+        let nulls = self.nulls.finish();
+        match self.form {
+            Form::Word | Form::Float => Values::words_to_array(data_type, std::mem::take(&mut self.words), nulls),
+            Form::Wide => Values::wides_to_array(data_type, std::mem::take(&mut self.wides), nulls),
+            Form::Bytes => {
+                let mut start = 0;
+                let values = self.ends.iter().enumerate().map(|(row, &end)| {
+                    let value = &self.bytes[std::mem::replace(&mut start, end)..end];
+                    nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)).then_some(value)
+                });
+                let array = Values::bytes_to_array(data_type, values);
+                self.bytes.clear();
+                self.ends.clear();
+                array
+            }
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! A run: entries in the order of their hashes, in blocks that are small enough to be read for one key; behind them its timers.
+//!
+//! ```text
+//! block   length: 4 bytes, CRC-32C: 4 bytes, entries or timers
+//! entry   hash: 8 bytes, stamp · 4 + replaces · 2 + has a timer, [timer], length, rows
+//! ```
+//!
+//! Invariants: entries of one hash stand together, the newest first; nothing of a block is believed before its checksum is.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crc32c::crc32c;
+use weir_types::key_range::KeyRange;
+use weir_types::{Code, Error, Result};
+
+use super::bytes::{Reader, put, put_signed};
+use super::disk::{SpillDisk, SpillFile};
+use super::filter::Filter;
+use super::timers::{Timer, Timers};
+
+/// A block ends once it has so many bytes.
+const BLOCK_BYTES: usize = 1024;
+const HEAD_BYTES: usize = 8;
+/// What an entry takes beside its rows, about.
+pub(super) const ENTRY_BYTES: usize = 12;
+/// Written at once, and read at once where all is read.
+const TRANSFER_BYTES: usize = 128 << 10;
+/// Blocks that lie no further apart are read together.
+const GAP_BYTES: u64 = 2048;
+
+/// When rows were given up: milliseconds since some start, and greater for each run than for those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stamp(pub(super) u64);
+
+/// What the keys of a hash had at one time.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) hash: u64,
+    pub(super) stamp: Stamp,
+    /// There are older entries, which this one takes the place of.
+    pub(super) replaces: bool,
+    /// When the operator has to look at the key again.
+    pub(super) due_ms: Option<i64>,
+    /// See [`super::rows`]; none: the key has gone.
+    pub(super) rows: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    #[inline]
+    fn read(bytes: &mut Reader<'a>) -> Option<Self> {
+        let (hash, flags) = (bytes.word()?, bytes.number()?);
+        let due_ms = if flags & 1 == 1 { Some(bytes.signed()?) } else { None };
+        Some(Self { hash, stamp: Stamp(flags >> 2), replaces: flags & 2 == 2, due_ms, rows: bytes.counted()? })
+    }
+
+    /// What it takes in a run, about.
+    pub(super) fn bytes(&self) -> u64 {
+        (ENTRY_BYTES + self.rows.len()) as u64
+    }
+}
+
+/// What merges and snapshots share of a run. It does not change.
+#[derive(Debug)]
+pub(super) struct RunFile {
+    pub(super) file: SpillFile,
+    /// Where the entries end, and the timers begin.
+    pub(super) entries_end: u64,
+    /// No entry is newer.
+    pub(super) newest: Stamp,
+}
+
+/// A run, and what finds keys in it.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) file: Arc<RunFile>,
+    pub(super) filter: Filter,
+    /// The first hash of some blocks that no entry of it stands before, and where they begin.
+    index: Vec<(u64, u64)>,
+    pub(super) timers: Timers,
+    /// How many hashes it has.
+    pub(super) keys: usize,
+    /// Of the oldest entry that waits for nothing.
+    pub(super) oldest: Option<Stamp>,
+    /// How often it was merged; never higher than an older one's.
+    pub(super) level: u32,
+}
+
+impl Run {
+    /// Shows the entries of these hashes, which ascend, until `show` answers that it is enough. Answers the bytes that were read.
+    pub(super) fn find(&self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<u64> {
+        let (mut scan, mut later) = (Scan::new(&self.file, 0..0), Vec::new());
+        let mut goes_on = true;
+        for (span, hashes) in self.spans(hashes) {
+            scan.seek(span.clone());
+            if !scan.blocks.fill_at_hand() {
+                later.push((span, hashes));
+            } else if !scan.pick(hashes, show)? {
+                goes_on = false;
+                break;
+            }
+        }
+        for (span, hashes) in later {
+            scan.seek(span);
+            goes_on = goes_on && scan.pick(hashes, show)?;
+        }
+        Ok(scan.blocks.read_bytes)
+    }
+
+    /// Where to read for which of the hashes.
+    fn spans<'h>(&self, hashes: &'h [u64]) -> Vec<(Range<u64>, &'h [u64])> {
+        let (mut spans, mut first): (Vec<(Range<u64>, &[u64])>, _) = (Vec::new(), 0);
+        for (place, &hash) in hashes.iter().enumerate() {
+            let next = self.index.partition_point(|(first, _)| *first <= hash);
+            let Some(&(_, start)) = next.checked_sub(1).and_then(|block| self.index.get(block)) else { continue };
+            let end = self.index.get(next).map_or(self.file.entries_end, |(_, end)| *end);
+            match spans.last_mut() {
+                Some((span, some))
+                    if end == span.end
+                        || (start <= span.end + GAP_BYTES && end - span.start <= TRANSFER_BYTES as u64) =>
+                {
+                    (span.end, *some) = (end, &hashes[first..=place]);
+                }
+                _ => {
+                    first = place;
+                    spans.push((start..end, &hashes[place..=place]));
+                }
+            }
+        }
+        spans
+    }
+
+    fn index_bytes(&self) -> usize {
+        size_of_val(self.index.as_slice())
+    }
+
+    /// Bytes of memory.
+    pub(super) fn memory(&self) -> usize {
+        self.filter.bytes() + self.index_bytes()
+    }
+
+    /// Takes less memory from now on, and more reading; answers whether it can.
+    pub(super) fn shrink(&mut self) -> bool {
+        let before = self.memory();
+        if self.filter.bytes() > self.index_bytes() {
+            self.filter.halve(self.keys);
+        } else {
+            self.index = self.index.iter().copied().step_by(2).collect();
+        }
+        self.memory() < before
+    }
+}
+
+/// The blocks of a part of a file, one after the other.
+#[derive(Debug)]
+pub(super) struct Blocks {
+    file: Arc<RunFile>,
+    /// What is not read yet.
+    left: Range<u64>,
+    /// So much is read at once, at least.
+    ahead: usize,
+    buffer: Vec<u8>,
+    /// What of that was read and is not handed out.
+    unseen: Range<usize>,
+    read_bytes: u64,
+}
+
+impl Blocks {
+    pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>, ahead: usize) -> Self {
+        Self { file: Arc::clone(file), left: span, ahead, buffer: Vec::new(), unseen: 0..0, read_bytes: 0 }
+    }
+
+    /// What is not handed out yet.
+    pub(super) fn rest(&self) -> (&Arc<RunFile>, Range<u64>) {
+        (&self.file, self.left.start - self.unseen.len() as u64..self.left.end)
+    }
+
+    pub(super) fn bytes(&self, block: Range<usize>) -> &[u8] {
+        &self.buffer[block]
+    }
+
+    pub(super) fn damaged(&self) -> Error {
+        self.file.file.disk.damaged()
+    }
+
+    /// Where in the buffer the next read goes, for so many bytes at least if the file has them.
+    fn room(&mut self, wanted: usize) -> Range<usize> {
+        let kept = self.unseen.len();
+        self.buffer.copy_within(self.unseen.clone(), 0);
+        self.unseen = 0..kept;
+        let end = kept + (self.left.end - self.left.start).min(wanted.max(self.ahead) as u64) as usize;
+        self.buffer.resize(end.max(self.buffer.len()), 0);
+        kept..end
+    }
+
+    fn filled(&mut self, room: Range<usize>) {
+        self.left.start += room.len() as u64;
+        self.read_bytes += room.len() as u64;
+        self.unseen.end = room.end;
+    }
+
+    /// Reads ahead if that takes no waiting, and answers whether it did.
+    fn fill_at_hand(&mut self) -> bool {
+        let room = self.room(0);
+        let is_read = self.file.file.read_at_hand(self.left.start, &mut self.buffer[room.clone()]);
+        if is_read {
+            self.filled(room);
+        }
+        is_read
+    }
+
+    fn need(&mut self, bytes: usize) -> Result<()> {
+        if let Some(missing) = bytes.checked_sub(self.unseen.len()).filter(|missing| *missing > 0) {
+            if missing as u64 > self.left.end - self.left.start {
+                return Err(self.damaged());
+            }
+            let room = self.room(missing);
+            self.file.file.read(self.left.start, &mut self.buffer[room.clone()])?;
+            self.filled(room);
+        }
+        Ok(())
+    }
+
+    /// Where the next block is in [`Blocks::bytes`], until this is called again.
+    pub(super) fn next(&mut self) -> Result<Option<Range<usize>>> {
+        if self.unseen.is_empty() && self.left.is_empty() {
+            return Ok(None);
+        }
+        self.need(HEAD_BYTES)?;
+        let head = Reader(&self.buffer[self.unseen.clone()]).word().ok_or_else(|| self.damaged())?;
+        let (length, checksum) = (head as u32 as usize, (head >> u32::BITS) as u32);
+        self.need(HEAD_BYTES + length)?;
+        let block = self.unseen.start + HEAD_BYTES..self.unseen.start + HEAD_BYTES + length;
+        if length == 0 || crc32c(&self.buffer[block.clone()]) != checksum {
+            return Err(self.damaged());
+        }
+        self.unseen.start = block.end;
+        Ok(Some(block))
+    }
+}
+
+/// The entries of a part of a run, one after the other.
+#[derive(Debug)]
+pub(super) struct Scan {
+    blocks: Blocks,
+    /// What is left of the block.
+    block: Range<usize>,
+}
+
+impl Scan {
+    pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>) -> Self {
+        Self { blocks: Blocks::new(file, span, TRANSFER_BYTES), block: 0..0 }
+    }
+
+    fn seek(&mut self, span: Range<u64>) {
+        (self.blocks.left, self.blocks.unseen, self.block) = (span, 0..0, 0..0);
+    }
+
+    /// The hash of the entry that [`Scan::take`] gives; none: there is no more.
+    #[inline]
+    pub(super) fn peek(&mut self) -> Result<Option<u64>> {
+        if self.block.is_empty() {
+            let Some(block) = self.blocks.next()? else { return Ok(None) };
+            self.block = block;
+        }
+        Ok(Reader(self.blocks.bytes(self.block.clone())).word())
+    }
+
+    #[inline]
+    pub(super) fn take(&mut self) -> Result<Entry<'_>> {
+        let mut bytes = Reader(self.blocks.bytes(self.block.clone()));
+        let entry = Entry::read(&mut bytes).ok_or_else(|| self.blocks.damaged())?;
+        self.block.start = self.block.end - bytes.0.len();
+        Ok(entry)
+    }
+
+    /// As [`Run::find`]; answers whether more is wanted.
+    fn pick(&mut self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<bool> {
+        for &wanted in hashes {
+            while self.peek()?.is_some_and(|hash| hash <= wanted) {
+                let entry = self.take()?;
+                if entry.hash == wanted && !show(entry) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// What is known of a run before it is written: there will be no more of either.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Expected {
+    pub(super) keys: usize,
+    pub(super) bytes: u64,
+    /// What filter and index may take.
+    pub(super) memory: usize,
+}
+
+/// Writes a run: entries, then timers.
+pub(super) struct RunWriter {
+    file: SpillFile,
+    /// Whole blocks, and the one that grows.
+    buffer: Vec<u8>,
+    /// Where that begins.
+    block: Option<usize>,
+    /// It begins amid the entries of a hash.
+    continues: bool,
+    filter: Filter,
+    index: Vec<(u64, u64)>,
+    /// Bytes from one block in the index to the next, at least.
+    stride: u64,
+    last: Option<u64>,
+    keys: usize,
+    oldest: Option<Stamp>,
+    newest: Stamp,
+}
+
+impl RunWriter {
+    pub(super) fn new(disk: &Arc<SpillDisk>, range: KeyRange, expected: Expected) -> Result<Self> {
+        Ok(Self {
+            file: disk.create()?,
+            buffer: Vec::new(),
+            block: None,
+            continues: false,
+            filter: Filter::new(range, expected.keys, expected.memory),
+            index: Vec::new(),
+            stride: expected.bytes / (expected.memory / size_of::<(u64, u64)>()).max(1) as u64,
+            last: None,
+            keys: 0,
+            oldest: None,
+            newest: Stamp::default(),
+        })
+    }
+
+    fn offset(&self) -> u64 {
+        self.file.len() + self.buffer.len() as u64
+    }
+
+    pub(super) fn push(&mut self, entry: Entry<'_>) -> Result<()> {
+        let is_new = self.last.replace(entry.hash) != Some(entry.hash);
+        if is_new {
+            self.filter.insert(entry.hash);
+            self.keys += 1;
+            // Nobody is to read a long key on the way to a short one.
+            if self.continues || entry.rows.len() > BLOCK_BYTES {
+                self.end_block()?;
+            }
+        }
+        if self.block.is_none() {
+            let offset = self.offset();
+            if is_new && self.index.last().is_none_or(|(_, last)| offset - last >= self.stride) {
+                self.index.push((entry.hash, offset));
+            }
+            self.continues = !is_new;
+        }
+        self.newest = self.newest.max(entry.stamp);
+        if entry.due_ms.is_none() && !entry.rows.is_empty() {
+            self.oldest = Some(self.oldest.map_or(entry.stamp, |oldest| oldest.min(entry.stamp)));
+        }
+        self.add(|block| {
+            block.extend_from_slice(&entry.hash.to_le_bytes());
+            put(block, entry.stamp.0 << 2 | u64::from(entry.replaces) << 1 | u64::from(entry.due_ms.is_some()));
+            entry.due_ms.into_iter().for_each(|due_ms| put_signed(block, due_ms));
+            put(block, entry.rows.len() as u64);
+            block.extend_from_slice(entry.rows);
+        })
+    }
+
+    #[inline]
+    fn add(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
+        let start = *self.block.get_or_insert_with(|| {
+            self.buffer.extend_from_slice(&[0; HEAD_BYTES]);
+            self.buffer.len() - HEAD_BYTES
+        });
+        write(&mut self.buffer);
+        if self.buffer.len() - start >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
+    }
+
+    fn end_block(&mut self) -> Result<()> {
+        let Some(start) = self.block.take() else { return Ok(()) };
+        let (head, block) = self.buffer[start..].split_at_mut(HEAD_BYTES);
+        let length = u32::try_from(block.len()).map_err(|_| {
+            Error::new(
+                Code::ResourceExhausted,
+                format!("the key with hash {:016x} has over 4 GiB", self.last.unwrap_or(0)),
+            )
+            .with_hint("One key is kept in one piece: group or join by more columns.")
+        })?;
+        head.copy_from_slice(&(u64::from(crc32c(block)) << u32::BITS | u64::from(length)).to_le_bytes());
+        if self.buffer.len() >= TRANSFER_BYTES {
+            self.file.append(&self.buffer)?;
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    /// Ends the run with its timers, which ascend; none if it has no entry.
+    pub(super) fn finish(
+        mut self,
+        level: u32,
+        mut timers: impl FnMut() -> Result<Option<Timer>>,
+    ) -> Result<Option<Run>> {
+        if self.keys == 0 {
+            return Ok(None);
+        }
+        self.end_block()?;
+        let entries_end = self.offset();
+        while let Some(timer) = timers()? {
+            self.add(|block| timer.write(block))?;
+        }
+        self.end_block()?;
+        self.file.append(&self.buffer)?;
+        let Self { file, mut filter, mut index, keys, oldest, newest, .. } = self;
+        filter.fit(keys);
+        index.shrink_to_fit();
+        let span = entries_end..file.len();
+        let file = Arc::new(RunFile { file, entries_end, newest });
+        Ok(Some(Run { timers: Timers::open(&file, span)?, file, filter, index, keys, oldest, level }))
+    }
+}

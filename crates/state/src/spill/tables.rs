@@ -1,0 +1,275 @@
+//! What an operator has on disk of some of its tables, and which of that it has got back.
+//!
+//! Invariant: of a hash that is resident, the operator has everything, and what runs have of it does not count. Of any other it has
+//! nothing, but for rows that are only [added](Layout::appends) to those of the runs.
+
+mod load;
+
+use std::sync::Arc;
+
+use hashbrown::HashSet;
+use weir_types::Result;
+use weir_types::key_range::KeyRange;
+
+use super::disk::SpillDisk;
+use super::eviction::{Evicted, Eviction, Marks};
+use super::frozen::FrozenSpill;
+use super::merge::{Merge, Merged, Purge};
+use super::rows::Table;
+use super::run::{Expected, Run, RunWriter, Stamp};
+use crate::tables::changes::Since;
+use crate::tables::memory::Memory;
+pub use load::{Loaded, key_too_large};
+
+/// Runs of one level that are merged. The more, the less is written again, and the more filters are asked for a key.
+const FAN_OUT: usize = 8;
+
+/// Which tables of an operator are spilled together, and how they are used.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Layout {
+    /// The one table; none: all.
+    pub table: Option<&'static str>,
+    /// The operator adds rows to keys without asking for those that they have.
+    pub appends: bool,
+    /// Rows are of no use so long after they were given up, unless they wait for a time.
+    pub lifetime_ms: Option<u64>,
+}
+
+/// Bytes of memory that there are for …
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// … filters and indexes;
+    pub index: usize,
+    /// … the entries of several keys that come back at once;
+    pub load: usize,
+    /// … those of one key.
+    pub key: usize,
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct SpilledTables {
+    disk: Arc<SpillDisk>,
+    range: KeyRange,
+    layout: Layout,
+    /// By their numbers in entries.
+    tables: Vec<Table>,
+    /// The oldest first.
+    runs: Vec<Run>,
+    resident: HashSet<u64>,
+    /// Those of them that runs have entries of, and what these take.
+    replaced: Vec<u64>,
+    replaced_bytes: u64,
+    /// Hashes whose timers have gone off, and which are not looked at yet; the next one last.
+    due: Vec<u64>,
+    /// So many keys have fitted into memory at once.
+    keys_at_once: usize,
+    /// What the clock showed at stamp zero.
+    origin_ms: Option<i64>,
+    stamp: Stamp,
+    next_number: i64,
+    /// Bytes of all entries that were ever made, and of those in runs that others replace.
+    evicted_bytes: u64,
+    garbage_bytes: u64,
+    /// The checkpoint that the last one built on, and the last one.
+    base: Option<Checkpointed>,
+    last: Option<Checkpointed>,
+}
+
+/// How far a checkpoint has the entries.
+#[derive(Clone, Copy, Debug)]
+struct Checkpointed {
+    stamp: Stamp,
+    evicted_bytes: u64,
+    /// Of the entries that its files were made of, replaced ones included.
+    bytes: u64,
+}
+
+impl SpilledTables {
+    /// Nothing is on the disk yet.
+    pub fn new(disk: Arc<SpillDisk>, range: KeyRange, layout: Layout) -> Self {
+        Self {
+            disk,
+            range,
+            layout,
+            tables: Vec::new(),
+            runs: Vec::new(),
+            resident: HashSet::new(),
+            replaced: Vec::new(),
+            replaced_bytes: 0,
+            due: Vec::new(),
+            keys_at_once: load::KEYS_MAX,
+            origin_ms: None,
+            stamp: Stamp::default(),
+            next_number: 0,
+            evicted_bytes: 0,
+            garbage_bytes: 0,
+            base: None,
+            last: None,
+        }
+    }
+
+    /// What it was made with.
+    pub fn layout(&self) -> Layout {
+        self.layout
+    }
+
+    /// How many runs there are.
+    pub fn runs(&self) -> usize {
+        self.runs.len()
+    }
+
+    /// Bytes on the disk.
+    pub fn disk_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.file.file.len()).sum()
+    }
+
+    /// Bytes of memory that finding keys on the disk takes.
+    pub fn index_bytes(&self) -> usize {
+        self.runs.iter().map(Run::memory).sum()
+    }
+
+    /// Bytes of memory that go with the operator's own.
+    pub fn resident_bytes(&self) -> usize {
+        self.resident.allocation_size() + self.replaced.capacity() * size_of::<u64>()
+    }
+
+    /// Bytes of the entries that count.
+    fn live_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.file.entries_end).sum::<u64>().saturating_sub(self.garbage_bytes)
+    }
+
+    /// Takes over all that the operator had of these tables: from now on it has none of it. Blocks.
+    ///
+    /// # Errors
+    /// `IO`, `RESOURCE_EXHAUSTED`. The state is lost then.
+    pub fn evict(&mut self, evicted: &mut Evicted, limits: Limits) -> Result<()> {
+        self.resident = HashSet::new();
+        let mut replaced = std::mem::take(&mut self.replaced);
+        replaced.sort_unstable();
+        let mut tables = Vec::new();
+        for frozen in evicted.tables.iter().filter(|frozen| self.layout.table.is_none_or(|name| name == frozen.name)) {
+            let number = self.tables.iter().position(|table| table.name == frozen.name);
+            tables.push((frozen, number.unwrap_or(self.tables.len())));
+            self.tables.extend(number.is_none().then(|| Table::of(frozen)).transpose()?);
+        }
+        self.stamp = Stamp(self.stamp.0 + 1).max(self.stamp_of(evicted.now_ms));
+        let eviction = Eviction::new(&tables, &self.tables);
+        let keys = eviction.rows + replaced.len();
+        if keys == 0 {
+            return Ok(());
+        }
+        let timers = &mut evicted.timers;
+        timers.sort_unstable_by_key(|timer| (timer.hash, timer.due_ms));
+        timers.dedup_by_key(|timer| timer.hash);
+        let mut run = RunWriter::new(&self.disk, self.range, Expected { keys, bytes: 0, memory: limits.index })?;
+        let (replaced, next_number) = (replaced.into_iter().peekable(), Some(&mut self.next_number));
+        let next_number = next_number.filter(|_| self.layout.appends);
+        let (bytes, empty) =
+            eviction.write(self.range, Marks { stamp: self.stamp, replaced, timers, next_number }, &mut run)?;
+        timers.sort_unstable();
+        let mut timers = timers.iter().copied();
+        self.runs.extend(run.finish(0, || Ok(timers.next()))?);
+        self.evicted_bytes += bytes;
+        self.garbage_bytes += std::mem::take(&mut self.replaced_bytes) + empty;
+        self.shrink(limits.index);
+        Ok(())
+    }
+
+    fn stamp_of(&mut self, now_ms: i64) -> Stamp {
+        Stamp(now_ms.saturating_sub(*self.origin_ms.get_or_insert(now_ms)).max(0).unsigned_abs())
+    }
+
+    /// Has the runs that take most give up memory, until all fit.
+    fn shrink(&mut self, bytes_max: usize) {
+        while self.index_bytes() > bytes_max
+            && self.runs.iter_mut().max_by_key(|run| run.memory()).is_some_and(Run::shrink)
+        {}
+    }
+
+    /// The runs that are to become one, if any are; no other merge may be under way.
+    ///
+    /// - All, if half of them is replaced, or if rows have outlived their time twice over. So they take at most twice what they must.
+    /// - Else those of a level that has [`FAN_OUT`]. So a key is written a logarithmic number of times, and looked for in as few runs.
+    pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
+        let (now, lifetime_ms) = (self.stamp_of(now_ms), self.layout.lifetime_ms.unwrap_or(u64::MAX));
+        let oldest = self.runs.iter().filter_map(|run| run.oldest).min();
+        let is_stale = oldest.is_some_and(|oldest| oldest.0.saturating_add(lifetime_ms.saturating_mul(2)) < now.0);
+        let (places, level) = if is_stale || self.garbage_bytes > self.live_bytes() {
+            (0..self.runs.len(), self.runs.first()?.level)
+        } else {
+            let mut end = self.runs.len();
+            self.runs.chunk_by(|one, other| one.level == other.level).rev().find_map(|runs| {
+                end -= runs.len();
+                (runs.len() >= FAN_OUT).then(|| (end..end + runs.len(), runs[0].level + 1))
+            })?
+        };
+        // What no checkpoint will build on, none has to be told what has gone since.
+        (self.base, self.last) = (self.worth_building_on(self.base), self.worth_building_on(self.last));
+        let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
+        let purge = Purge { told_until, lives_from: Stamp(now.0.saturating_sub(lifetime_ms)) };
+        let runs = &self.runs[places.clone()];
+        let (keys, bytes) = (runs.iter().map(|run| run.keys).sum(), runs.iter().map(|run| run.file.entries_end).sum());
+        Some(Merge {
+            disk: Arc::clone(&self.disk),
+            range: self.range,
+            files: runs.iter().map(|run| Arc::clone(&run.file)).collect(),
+            timers: runs.iter().map(|run| run.timers.copy()).collect(),
+            expected: Expected { keys, bytes, memory: limits.index / 2 },
+            level,
+            purge: (places.start == 0).then_some(purge),
+            garbage: (places.len() == self.runs.len()).then_some(self.garbage_bytes),
+            places,
+        })
+    }
+
+    /// Puts a run in the place of those that it was made of. Blocks, while the disk frees them.
+    pub fn adopt(&mut self, Merged { places, run, has_expired, garbage }: Merged, limits: Limits) {
+        if has_expired {
+            // Their keys may come again, and nothing would say that these replace them.
+            (self.base, self.last) = (None, None);
+        }
+        let after = run.as_ref().map_or(0, |run| run.file.entries_end);
+        let before: u64 = self.runs.splice(places, run).map(|run| run.file.entries_end).sum();
+        self.garbage_bytes = self.garbage_bytes.saturating_sub(garbage.unwrap_or(before.saturating_sub(after)));
+        self.shrink(limits.index);
+    }
+
+    /// What a checkpoint that builds on this one would be made of, in bytes of entries.
+    fn built_on(&self, base: Checkpointed) -> u64 {
+        base.bytes + (self.evicted_bytes - base.evicted_bytes)
+    }
+
+    /// Not if that would be twice what counts: the rule of [`crate::runs`].
+    fn worth_building_on(&self, base: Option<Checkpointed>) -> Option<Checkpointed> {
+        base.filter(|base| self.built_on(*base) < 2 * self.live_bytes())
+    }
+
+    /// The synchronous part of a snapshot; the operator has given up all that it had.
+    pub fn freeze(&mut self, since: Since, memory: &Memory) -> FrozenSpill {
+        self.base = self.worth_building_on(match since {
+            Since::Start => None,
+            Since::LastFreeze => self.last,
+            Since::SameAsLast => self.base,
+        });
+        let bytes = self.base.map_or(self.live_bytes(), |base| self.built_on(base));
+        self.last = Some(Checkpointed { stamp: self.stamp, evicted_bytes: self.evicted_bytes, bytes });
+        FrozenSpill {
+            runs: self.runs.iter().map(|run| Arc::clone(&run.file)).collect(),
+            tables: self.tables.clone(),
+            base: self.base.map(|base| base.stamp),
+            memory: Arc::clone(memory),
+        }
+    }
+
+    /// Nothing is on the disk any more, and nothing is known of what was.
+    pub fn clear(&mut self) {
+        *self = Self::new(Arc::clone(&self.disk), self.range, self.layout);
+    }
+
+    /// Changes a byte of the oldest run.
+    #[cfg(test)]
+    pub(super) fn flip(&self, offset: u64) {
+        self.runs[0].file.file.flip(offset);
+    }
+}

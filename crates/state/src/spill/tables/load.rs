@@ -1,0 +1,212 @@
+//! Bringing keys back: those of a batch, those whose time has come, or all.
+
+use std::ops::Range;
+
+use arrow::array::RecordBatch;
+use hashbrown::HashSet;
+use weir_types::{Code, Error, Result};
+
+use super::{Limits, SpilledTables};
+use crate::format::schema::GROUPS;
+use crate::snapshot::horizon::Horizon;
+use crate::snapshot::restore::RestoredRows;
+use crate::spill::merge::visit;
+use crate::spill::rows::Decoder;
+use crate::spill::run::ENTRY_BYTES;
+
+/// Keys that are looked for at once, at most.
+pub(super) const KEYS_MAX: usize = 8192;
+
+/// Keys that have come back.
+#[derive(Debug, Default)]
+pub struct Loaded {
+    /// Rows by table, the groups first.
+    batches: Vec<(String, RecordBatch)>,
+    /// For how many keys the disk was read.
+    pub keys: u64,
+    /// How much of it.
+    pub read_bytes: u64,
+    /// The hash of a key that came alone, as it has more than several may have together.
+    pub large: Option<u64>,
+}
+
+impl Loaded {
+    /// The rows, as a restore gives them to an operator that has come so far.
+    pub fn into_rows(self, horizon: &Horizon) -> impl ExactSizeIterator<Item = RestoredRows> {
+        self.batches.into_iter().map(|(table, rows)| RestoredRows::uncounted(horizon.clone(), table, rows))
+    }
+}
+
+/// Entries as they were read, the newest first.
+#[derive(Default)]
+struct Found {
+    /// The hash of each, when it is due, and where its rows are.
+    entries: Vec<(u64, Option<i64>, Range<usize>)>,
+    rows: Vec<u8>,
+}
+
+impl SpilledTables {
+    /// Whether the disk has to be read before the operator may work on a key. If not, it is resident from now on.
+    #[inline]
+    pub fn is_missing(&mut self, hash: u64) -> bool {
+        if self.runs.is_empty() || self.resident.contains(&hash) {
+            return false;
+        }
+        // All are asked, so that memory is waited for once.
+        let may_be_there = self.runs.iter().fold(false, |any, run| any | run.filter.may_have(hash));
+        if !may_be_there {
+            self.resident.insert(hash);
+        }
+        may_be_there
+    }
+
+    /// Brings back the first of these missing keys, and as many of those behind it as fit. Blocks.
+    ///
+    /// # Errors
+    /// `IO`; `RESOURCE_EXHAUSTED` if the first one alone does not fit.
+    pub fn load(&mut self, hashes: &[u64], limits: Limits) -> Result<Loaded> {
+        let mut seen = HashSet::with_capacity(hashes.len());
+        let hashes: Vec<u64> = hashes.iter().copied().filter(|hash| seen.insert(*hash)).collect();
+        let mut loaded = Loaded::default();
+        let (count, found) = self.find_some(&hashes, limits, &mut loaded)?;
+        self.resident.extend(&hashes[..count]);
+        self.take(&found, loaded)
+    }
+
+    /// When the next key on the disk may have to be looked at.
+    pub fn next_due_ms(&self) -> Option<i64> {
+        let timers = self.runs.iter().filter_map(|run| run.timers.peek()).map(|timer| timer.due_ms);
+        timers.chain(self.due.first().map(|_| i64::MIN)).min()
+    }
+
+    /// Brings back some of the keys that are due in `span`; what was due before it has been seen to. Blocks.
+    ///
+    /// # Errors
+    /// As [`SpilledTables::load`].
+    pub fn load_due(&mut self, (after_ms, until_ms): (i64, i64), limits: Limits) -> Result<Loaded> {
+        if self.due.is_empty() {
+            // Newer runs first: what they replace need not be read then.
+            for run in self.runs.iter_mut().rev() {
+                while self.due.len() < KEYS_MAX
+                    && let Some(timer) = run.timers.take_until(until_ms)?
+                {
+                    if timer.due_ms > after_ms && !self.resident.contains(&timer.hash) {
+                        self.due.push(timer.hash);
+                    }
+                }
+            }
+            self.due.sort_unstable_by(|one, other| other.cmp(one));
+            self.due.dedup();
+        }
+        let hashes: Vec<u64> = self.due.iter().rev().copied().collect();
+        let mut loaded = Loaded::default();
+        let (count, mut found) = self.find_some(&hashes, limits, &mut loaded)?;
+        self.due.truncate(hashes.len() - count);
+        found.entries.retain(|(_, due_ms, _)| due_ms.is_some_and(|due_ms| due_ms <= until_ms));
+        self.resident.extend(found.entries.iter().map(|(hash, ..)| *hash));
+        self.take(&found, loaded)
+    }
+
+    /// Brings back everything, while the operator has nothing; the disk is free then. Blocks.
+    ///
+    /// # Errors
+    /// `IO`.
+    pub fn load_all(&mut self) -> Result<Loaded> {
+        let files: Vec<_> = self.runs.iter().map(|run| std::sync::Arc::clone(&run.file)).collect();
+        let mut found = Found::default();
+        visit(&files, &|| true, |entry| {
+            found.add(entry.hash, None, entry.rows);
+            Ok(())
+        })?;
+        let loaded = self.take(&found, Loaded { read_bytes: self.disk_bytes(), ..Loaded::default() });
+        self.clear();
+        loaded
+    }
+
+    /// The entries of as many of the first hashes as fit, and how many these are.
+    fn find_some(&mut self, hashes: &[u64], limits: Limits, loaded: &mut Loaded) -> Result<(usize, Found)> {
+        loop {
+            let mut some = hashes[..hashes.len().min(self.keys_at_once)].to_vec();
+            some.sort_unstable();
+            let bytes_max = if some.len() == 1 { limits.key } else { limits.load };
+            let found = self.find(&some, bytes_max, &mut loaded.read_bytes)?;
+            if found.rows.len() <= bytes_max {
+                if found.rows.len() <= limits.load / 4 {
+                    self.keys_at_once = KEYS_MAX.min(2 * self.keys_at_once);
+                }
+                loaded.keys = some.len() as u64;
+                loaded.large = some.first().copied().filter(|_| found.rows.len() > limits.load);
+                return Ok((some.len(), found));
+            }
+            if let [hash] = some[..] {
+                return Err(key_too_large(hash, bytes_max as u64));
+            }
+            self.keys_at_once = some.len().div_ceil(4);
+        }
+    }
+
+    /// The entries of hashes that ascend, until they have more than so many bytes.
+    fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<Found> {
+        let (mut found, mut open, mut asked, mut closed) = (Found::default(), hashes.to_vec(), Vec::new(), Vec::new());
+        for run in self.runs.iter().rev() {
+            asked.clear();
+            asked.extend(open.iter().copied().filter(|hash| run.filter.may_have(*hash)));
+            *read_bytes += run.find(&asked, &mut |entry| {
+                if entry.replaces || !self.layout.appends {
+                    closed.push(entry.hash);
+                }
+                found.add(entry.hash, entry.due_ms, entry.rows);
+                found.rows.len() <= bytes_max
+            })?;
+            if found.rows.len() > bytes_max {
+                break;
+            }
+            closed.sort_unstable();
+            let mut closed = closed.drain(..).peekable();
+            open.retain(|hash| closed.next_if_eq(hash).is_none());
+        }
+        Ok(found)
+    }
+
+    /// Makes rows of entries, which the next run replaces.
+    fn take(&mut self, found: &Found, mut loaded: Loaded) -> Result<Loaded> {
+        let mut decoder = Decoder::new(&self.tables);
+        let mut emit = |table: usize, batch| {
+            loaded.batches.push((self.tables[table].name.clone(), batch));
+            Ok(())
+        };
+        for (hash, _, rows) in found.entries.iter().rev() {
+            decoder.add(*hash, &found.rows[rows.clone()], &mut emit)?;
+        }
+        decoder.finish(&mut emit)?;
+        loaded.batches.sort_by(|(one, _), (other, _)| (one != GROUPS, one).cmp(&(other != GROUPS, other)));
+        let mut hashes: Vec<u64> = found.entries.iter().map(|(hash, ..)| *hash).collect();
+        if self.layout.appends {
+            hashes.sort_unstable();
+            hashes.dedup();
+        }
+        self.replaced.extend(hashes);
+        self.replaced_bytes += (found.rows.len() + found.entries.len() * ENTRY_BYTES) as u64;
+        Ok(loaded)
+    }
+}
+
+impl Found {
+    fn add(&mut self, hash: u64, due_ms: Option<i64>, rows: &[u8]) {
+        self.entries.push((hash, due_ms, self.rows.len()..self.rows.len() + rows.len()));
+        self.rows.extend_from_slice(rows);
+    }
+}
+
+/// Says that a key has more than so many bytes, which is all that there is.
+pub fn key_too_large(hash: u64, bytes: u64) -> Error {
+    Error::new(
+        Code::ResourceExhausted,
+        format!("the key with hash {hash:016x} exceeds the TaskManager's memory budget"),
+    )
+    .with_detail(format!("a key is worked on as a whole, and this one has more than {bytes} bytes"))
+    .with_hint(
+        "Raise the TaskManager's memory_budget, group or join by more columns, or give state a time to live. `weir \
+             snapshots query` finds the key by its key_hash.",
+    )
+}

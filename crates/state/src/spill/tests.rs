@@ -1,0 +1,246 @@
+//! Spilled tables against a map, with merges and checkpoints in between; and what a disk can do wrong.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema};
+use proptest::prelude::*;
+use weir_types::Code;
+use weir_types::key_range::KeyRange;
+use weir_types::snapshot::OperatorSnapshot;
+
+use super::*;
+use crate::key_hash::hash_values;
+use crate::keys::KeyTable;
+use crate::memory::uncounted;
+use crate::rows::{RowFields, RowTable};
+use crate::values::{Form, Values};
+use crate::{Horizon, LocalDirectory, Runs, Since, TableReader, write_spilled_increment};
+
+const LIMITS: Limits = Limits { index: 1 << 20, load: 1 << 20, key: 1 << 20 };
+
+/// The texts of each key.
+type Rows = BTreeMap<i64, Vec<String>>;
+
+fn keys(keys: impl IntoIterator<Item = i64>) -> ([Values; 1], Vec<u64>) {
+    let keys: ArrayRef = Arc::new(Int64Array::from_iter_values(keys));
+    let (values, mut hashes) = ([Values::for_key(&keys).unwrap()], Vec::new());
+    hash_values(&values, keys.len(), &mut hashes);
+    (values, hashes)
+}
+
+fn hash(key: i64) -> u64 {
+    keys([key]).1[0]
+}
+
+fn evicted(rows: &Rows, now_ms: i64) -> Evicted {
+    let all = || rows.iter().flat_map(|(key, texts)| texts.iter().map(|text| (*key, text)));
+    let texts: ArrayRef = Arc::new(StringArray::from(all().map(|(_, text)| text.as_str()).collect::<Vec<_>>()));
+    let ((values, hashes), texts) = (keys(all().map(|(key, _)| key)), [Values::new(&texts).unwrap()]);
+    let (mut keys, mut table) = (KeyTable::new(&[Form::Word], 0), RowTable::new(&[Form::Word], &[Form::Bytes]));
+    for (row, hash) in hashes.into_iter().enumerate() {
+        table.insert(keys.find_or_insert(hash, &values, row).unwrap(), &texts, row).unwrap();
+    }
+    let input = Schema::new(vec![Field::new("k", DataType::Int64, false), Field::new("s", DataType::Utf8, false)]);
+    let (keys, fields) = (keys.freeze(Since::Start, &uncounted()), RowFields::new(&[0], &input, true));
+    let table = table.freeze(Since::Start, &uncounted()).into_table("rows", keys, &fields).unwrap();
+    Evicted { tables: vec![table], timers: Vec::new(), now_ms }
+}
+
+fn add(rows: &mut Rows, batch: &RecordBatch) {
+    for (key, text) in
+        batch.column(1).as_primitive::<Int64Type>().values().iter().zip(batch.column(3).as_string::<i32>())
+    {
+        rows.entry(*key).or_default().push(text.unwrap().to_owned());
+    }
+}
+
+fn rows_of(loaded: Loaded) -> Rows {
+    let mut rows = Rows::new();
+    loaded.into_rows(&Horizon::new(KeyRange::FULL)).for_each(|restored| add(&mut rows, &restored.rows));
+    rows
+}
+
+fn sorted(mut rows: Rows) -> Rows {
+    rows.retain(|_, texts| !texts.is_empty());
+    rows.values_mut().for_each(|texts| texts.sort());
+    rows
+}
+
+fn tables(layout: Layout, disk_bytes: u64) -> (SpilledTables, Arc<SpillDisk>, tempfile::TempDir) {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = SpillDisk::new(directory.path(), disk_bytes);
+    (SpilledTables::new(Arc::clone(&disk), KeyRange::FULL, layout), disk, directory)
+}
+
+fn one_text_each(keys: std::ops::Range<i64>, bytes: usize) -> Rows {
+    keys.map(|key| (key, vec![format!("{key:0bytes$}")])).collect()
+}
+
+fn merge(tables: &mut SpilledTables, now_ms: i64) {
+    while let Some(merge) = tables.merge_due(now_ms, LIMITS) {
+        tables.adopt(merge.run(&|| true).unwrap(), LIMITS);
+    }
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    /// A key gets a text of so many bytes.
+    Add(i64, usize),
+    Clear(i64),
+    Evict,
+    /// A merge begins, or the one that has is adopted.
+    Merge,
+    /// Whether it completes.
+    Checkpoint(bool),
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let step = prop_oneof![
+        8 => (0..40_i64, prop_oneof![9 => 1..30_usize, 1 => 900..3000_usize]).prop_map(|(key, bytes)| Step::Add(key, bytes)),
+        2 => (0..40_i64).prop_map(Step::Clear),
+        3 => Just(Step::Evict),
+        2 => Just(Step::Merge),
+        2 => prop::bool::weighted(0.8).prop_map(Step::Checkpoint),
+    ];
+    prop::collection::vec(step, 1..300)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+
+    #[test]
+    fn keys_come_back_as_they_were_and_so_does_every_checkpoint(steps in steps(), appends: bool, index in prop_oneof![Just(0), Just(1 << 20)]) {
+        let (mut tables, disk, directory) = tables(Layout { appends, ..Layout::default() }, u64::MAX);
+        let (store, limits) = (LocalDirectory::new(directory.path().join("chk")), Limits { index, ..LIMITS });
+        // Many that stay as they are, so that checkpoints are worth building on.
+        let (mut all, mut in_memory) = (one_text_each(100..400, 40), one_text_each(100..400, 40));
+        let (mut merging, mut base, mut since) = (None, Runs::default(), Since::Start);
+        for (number, step) in steps.into_iter().enumerate() {
+            if let Step::Add(key, _) | Step::Clear(key) = step && !(appends && matches!(step, Step::Add(..))) {
+                if tables.is_missing(hash(key)) {
+                    for (key, texts) in rows_of(tables.load(&[hash(key)], limits).unwrap()) {
+                        in_memory.entry(key).or_default().extend(texts);
+                    }
+                }
+                let of = |rows: &Rows| sorted(rows.range(key..=key).map(|(key, texts)| (*key, texts.clone())).collect());
+                prop_assert_eq!(of(&in_memory), of(&all));
+            }
+            if matches!(step, Step::Evict | Step::Checkpoint(_)) {
+                tables.evict(&mut evicted(&std::mem::take(&mut in_memory), 0), limits).unwrap();
+            }
+            match step {
+                Step::Add(key, bytes) => {
+                    for rows in [&mut all, &mut in_memory] {
+                        rows.entry(key).or_default().push(format!("{number:0bytes$}"));
+                    }
+                }
+                Step::Clear(key) => drop([&mut all, &mut in_memory].map(|rows| rows.remove(&key))),
+                Step::Evict => {}
+                Step::Merge => match merging.take() {
+                    None => merging = tables.merge_due(0, limits),
+                    Some(merge) => tables.adopt(merge.run(&|| true).unwrap(), limits),
+                },
+                Step::Checkpoint(completes) => {
+                    let (frozen, prefix) = ([tables.freeze(since, &uncounted())], format!("../shared/{number}"));
+                    let runs = write_spilled_increment(&frozen, &base, &store, &prefix, &|| true).unwrap().runs;
+                    let (part, mut found) = ([OperatorSnapshot { files: runs.files(), ..Default::default() }], Rows::new());
+                    let reader = TableReader::open(&store, &part, "rows", KeyRange::FULL).unwrap();
+                    reader.into_iter().flatten().for_each(|batch| add(&mut found, &batch.unwrap()));
+                    prop_assert_eq!(sorted(found), sorted(all.clone()));
+                    (base, since) = match (completes, since) {
+                        (true, _) => (runs, Since::LastFreeze),
+                        (false, Since::Start) => (base, Since::Start),
+                        (false, _) => (base, Since::SameAsLast),
+                    };
+                }
+            }
+        }
+        drop((tables, merging));
+        prop_assert_eq!(disk.used(), 0);
+    }
+}
+
+#[test]
+fn a_checkpoint_writes_the_keys_that_have_changed() {
+    let (mut tables, _, directory) = tables(Layout::default(), u64::MAX);
+    let (store, mut base) = (LocalDirectory::new(directory.path().join("chk")), Runs::default());
+    let mut checkpoint = |tables: &mut SpilledTables, since, prefix| {
+        let frozen = [tables.freeze(since, &uncounted())];
+        let increment = write_spilled_increment(&frozen, &base, &store, prefix, &|| true).unwrap();
+        base = increment.runs;
+        increment.written.iter().map(|file| (file.deletes, file.rows)).collect::<Vec<_>>()
+    };
+    tables.evict(&mut evicted(&one_text_each(0..1000, 8), 0), LIMITS).unwrap();
+    assert_eq!(checkpoint(&mut tables, Since::Start, "../shared/1"), [(false, 1000)]);
+    assert_eq!(checkpoint(&mut tables, Since::LastFreeze, "../shared/2"), []);
+    // Of ten that come back, three go; and two are new.
+    assert_eq!(rows_of(tables.load(&keys(990..1000).1, LIMITS).unwrap()).len(), 10);
+    tables.evict(&mut evicted(&one_text_each(993..1002, 9), 0), LIMITS).unwrap();
+    assert_eq!(checkpoint(&mut tables, Since::LastFreeze, "../shared/3"), [(true, 10), (false, 9)]);
+}
+
+#[test]
+fn runs_stay_few_and_take_at_most_twice_what_counts() {
+    let (mut tables, disk, directory) = tables(Layout::default(), u64::MAX);
+    tables.evict(&mut evicted(&one_text_each(0..1000, 50), 0), LIMITS).unwrap();
+    let whole = disk.used();
+    for round in 0..200 {
+        let some = round % 20 * 50..round % 20 * 50 + 50;
+        assert_eq!(rows_of(tables.load(&keys(some.clone()).1, LIMITS).unwrap()), one_text_each(some.clone(), 50));
+        tables.evict(&mut evicted(&one_text_each(some, 50), 0), LIMITS).unwrap();
+        merge(&mut tables, 0);
+        assert!(tables.runs() <= 16 && disk.used() <= 2 * whole + whole / 10, "{} in {}", disk.used(), tables.runs());
+    }
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0, "files have no names");
+}
+
+#[test]
+fn rows_that_have_outlived_their_time_leave_the_disk_unless_they_wait() {
+    let (mut tables, _, _directory) = tables(Layout { lifetime_ms: Some(100), ..Layout::default() }, u64::MAX);
+    let mut first = evicted(&one_text_each(0..3, 1), 5_000);
+    first.timers.push(Timer { due_ms: 7, hash: hash(1) });
+    tables.evict(&mut first, LIMITS).unwrap();
+    tables.evict(&mut evicted(&one_text_each(3..4, 1), 5_150), LIMITS).unwrap();
+    merge(&mut tables, 5_201);
+    assert_eq!(tables.next_due_ms(), Some(7));
+    assert_eq!(rows_of(tables.load_all().unwrap()).into_keys().collect::<Vec<_>>(), [1, 3]);
+}
+
+#[test]
+fn as_many_of_the_first_keys_come_back_as_fit_and_one_that_never_can_is_named() {
+    let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+    let mut rows = one_text_each(0..64, 1000);
+    rows.extend([(64, vec!["x".repeat(30_000)]), (65, vec!["x".repeat(60_000)])]);
+    tables.evict(&mut evicted(&rows, 0), LIMITS).unwrap();
+    let limits = Limits { load: 20_000, key: 50_000, ..LIMITS };
+    assert_eq!(rows_of(tables.load(&keys(0..64).1, limits).unwrap()), one_text_each(0..16, 1000));
+    assert_eq!([15, 16].map(|key| tables.is_missing(hash(key))), [false, true]);
+    assert_eq!(tables.load(&keys([64, 20]).1, limits).unwrap().large, Some(hash(64)));
+    let error = tables.load(&[hash(65)], limits).unwrap_err();
+    assert_eq!(error.message, format!("the key with hash {:016x} exceeds the TaskManager's memory budget", hash(65)));
+}
+
+#[test]
+fn a_disk_that_is_full_missing_or_damaged_says_so() {
+    let (mut small, disk, directory) = tables(Layout::default(), 1000);
+    let error = small.evict(&mut evicted(&one_text_each(0..100, 50), 0), LIMITS).unwrap_err();
+    assert_eq!(
+        (error.code, error.message.as_str()),
+        (Code::ResourceExhausted, "state exceeds the TaskManager's disk budget")
+    );
+    assert_eq!(disk.used(), 0);
+
+    std::fs::write(directory.path().join("file"), "").unwrap();
+    let error = SpillDisk::new(directory.path().join("file/below"), u64::MAX).check().unwrap_err();
+    assert!(error.message.starts_with("could not keep state in") && error.hint.unwrap().contains("state.directory"));
+
+    let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+    tables.evict(&mut evicted(&one_text_each(0..1, 20), 0), LIMITS).unwrap();
+    for offset in 0..tables.disk_bytes() {
+        tables.flip(offset);
+        assert_eq!(tables.load(&[hash(0)], LIMITS).unwrap_err().code, Code::Io, "{offset}");
+        tables.flip(offset);
+    }
+}

@@ -1,0 +1,95 @@
+//! Jobs with more state than their TaskManagers have memory, across real processes.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::{checkpoint_after, job_until};
+use weir_proto::pb::client::v1::JobDetail;
+
+use crate::processes::{finished, restarted};
+
+const KEYS: u64 = 15_000;
+
+fn cluster(settings: &[&str]) -> Cluster {
+    let mut cluster = crate::processes::cluster(0);
+    let directory = format!("state.directory={}", cluster.path("spill"));
+    cluster.add_task_manager_with("tm", 2, &[&["memory_budget=24MiB", &directory], settings].concat());
+    cluster
+}
+
+/// Submits a query over a table `numbers` that has each of so many keys twice, with a long text.
+fn submit(cluster: &Cluster, keys: u64, rate: u64, query: &str, flags: &[&str]) -> String {
+    let script = format!(
+        "SET 'execution.checkpointing.interval' = '300 ms';
+         CREATE TABLE generated (n BIGINT, text STRING) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}', 'splits' = '2',
+            'fields.n.kind' = 'sequence', 'fields.n.start' = '0', 'fields.n.end' = '{}', 'fields.text.length' = '8');
+         CREATE VIEW numbers AS SELECT MOD(n, {keys}) AS k, n, REPEAT(text, 250) AS text FROM generated;
+         CREATE TABLE found WITH ('connector' = 'stream-store', 'stream' = 'test/found', 'format' = 'debezium-json',
+            'sink.delivery-guarantee' = 'exactly-once', 'sink.partitions' = '1') AS {query};",
+        2 * KEYS - 1
+    );
+    let file = cluster.write("job.sql", &script);
+    cluster.weir_json(&[&["run", "-d"], flags, &[&file]].concat())["id"].as_str().expect("a job id").to_owned()
+}
+
+fn disk_bytes(detail: &JobDetail) -> u64 {
+    let subtasks = detail.chains.iter().flat_map(|chain| &chain.subtasks);
+    subtasks.filter_map(|subtask| subtask.spill).map(|spill| spill.disk_bytes).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
+    let mut cluster = cluster(&["state.memory=2MiB"]);
+    // 60 MB of texts stay, and every key gets its second row long after its first.
+    let query = "SELECT k, COUNT(DISTINCT text) AS texts, SUM(n) AS total FROM numbers GROUP BY k";
+    let job = submit(&cluster, KEYS, 100, query, &["-p", "2"]);
+    let spilled = job_until(&cluster, &job, "spilled", |detail| disk_bytes(detail) > 0).await;
+    let newest = spilled.recent_snapshots.iter().map(|snapshot| snapshot.triggered_at_ms).max();
+    let before = checkpoint_after(&cluster, &job, newest.unwrap_or_default()).await;
+    assert!(cluster.weir(&["job", "show", &job]).stdout.contains("State beyond memory:"));
+    restarted(&mut cluster, &job, &before).await;
+    let savepoint = cluster.weir_json(&["stop", &job])["id"].as_str().expect("a savepoint").to_owned();
+    let job = submit(&cluster, KEYS, 1_000_000, query, &["-p", "1", "-s", &savepoint]);
+    finished(&cluster, &job).await;
+
+    let mut rows = BTreeMap::<String, i64>::new();
+    for line in cluster.weir(&["stream", "read", "test/found"]).stdout.lines() {
+        let change: Value = serde_json::from_str(line).expect("JSON lines");
+        let (row, count) = if change["op"] == "d" { (&change["before"], -1) } else { (&change["after"], 1) };
+        *rows.entry(format!("{} {} {}", row["k"], row["texts"], row["total"])).or_default() += count;
+    }
+    rows.retain(|_, count| *count != 0);
+    let expected: BTreeMap<String, i64> = (0..KEYS).map(|key| (format!("{key} 2 {}", 2 * key + KEYS), 1)).collect();
+    assert!(
+        rows == expected,
+        "{} rows, such as {:?}",
+        rows.len(),
+        rows.iter().find(|(row, _)| !expected.contains_key(*row))
+    );
+    assert_eq!(std::fs::read_dir(cluster.path("spill")).expect("the directory").count(), 0);
+}
+
+/// The first error of a job over so many keys: its message and its hint.
+async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
+    let job = submit(cluster, keys, 1_000_000, "SELECT k, COUNT(DISTINCT text) AS texts FROM numbers GROUP BY k", &[]);
+    let failed = job_until(cluster, &job, "a failure", |detail| !detail.failures.is_empty()).await;
+    let error = failed.failures[0].error.clone().expect("an error");
+    (error.message, format!("{:?}", error.hint))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_key_with_more_than_all_memory_is_named() {
+    let (message, hint) = failure(&cluster(&[]), 1).await;
+    // That of BIGINT 0.
+    let said = "GroupAggregate by k: the key with hash c77b3abb6f87acd9 exceeds the TaskManager's memory budget";
+    assert!(message.ends_with(said), "{message}");
+    assert!(hint.contains("memory_budget"), "{hint}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_beyond_the_disk_budget_fails_its_job_and_says_what_to_set() {
+    let (message, hint) = failure(&cluster(&["state.disk_budget=8MiB"]), KEYS).await;
+    assert!(message.ends_with("GroupAggregate by k: state exceeds the TaskManager's disk budget"), "{message}");
+    assert!(hint.contains("state.disk_budget"), "{hint}");
+}
