@@ -68,7 +68,7 @@ fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i
 /// What a subtask takes back.
 fn load(store: &dyn SnapshotStore, subtasks: &[OperatorSnapshot], range: KeyRange) -> Result<Rows, Error> {
     let mut rows = Rows::new();
-    for state in StateReader::open(store, subtasks, range, &uncounted()).unwrap() {
+    for state in StateReader::open(store, subtasks, range, &uncounted())? {
         let batch = state?.rows;
         let hashes = batch.column(0).as_primitive::<UInt64Type>();
         let texts = batch.column(2).as_string::<i32>();

@@ -139,6 +139,15 @@ impl TableReader {
         }
     }
 
+    /// No row that is left has a lower hash; none: no row is left.
+    pub(crate) fn least_hash(&self) -> Option<u64> {
+        let picked = self.picked.blocks.front().and_then(|block| block.first());
+        let hash = |&(slot, row): &(usize, usize)| {
+            self.picked.sources[slot].batch.column(0).as_primitive::<UInt64Type>().value(row)
+        };
+        picked.map(hash).or_else(|| self.lowest().map(|(lowest, _)| lowest))
+    }
+
     /// The columns: the key hash, then what the operator wrote.
     pub fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)

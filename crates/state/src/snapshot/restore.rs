@@ -34,7 +34,7 @@ pub struct RestoredRows {
     pub table: String,
     /// Columns: the key hash, then what the operator wrote. Never empty.
     pub rows: RecordBatch,
-    /// With these, all rows up to this hash have come, and no other.
+    /// With these, all rows up to this hash have come, and no other; none: that is not so, or not known.
     pub completes: Option<u64>,
     _held: Option<Held>,
 }
@@ -72,8 +72,6 @@ pub struct StateReader {
     tables: Vec<Table>,
     /// The last hash of the stretch that is being read, and the table whose turn it is.
     stretch: Option<(u64, usize)>,
-    /// What comes next, with the last hash of its stretch.
-    ahead: Option<(RestoredRows, u64)>,
     memory: Memory,
     /// What the tables' readers hold.
     held: Held,
@@ -93,6 +91,12 @@ impl Table {
             self.rows = self.reader.next().transpose()?;
         }
         Ok(self.rows.as_ref())
+    }
+
+    /// Whether rows up to a hash may be left; nothing is read.
+    fn may_have(&self, last: u64) -> bool {
+        let next = self.rows.as_ref().and_then(|rows| hashes(rows).first().copied());
+        next.or_else(|| self.reader.least_hash()).is_some_and(|next| next <= last)
     }
 
     /// Some of the rows up to a hash, if any are left.
@@ -124,12 +128,12 @@ impl StateReader {
             tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None }));
         }
         let (horizon, held) = (Horizon::restored(subtasks, range), Held::new(memory, 0));
-        Ok(Self { horizon, tables, stretch: None, ahead: None, memory: Memory::clone(memory), held })
+        Ok(Self { horizon, tables, stretch: None, memory: Memory::clone(memory), held })
     }
 
     /// Reads the rows of one hash from now on, whatever was read before.
     pub fn seek(&mut self, hash: u64) {
-        (self.stretch, self.ahead) = (None, None);
+        self.stretch = None;
         for table in &mut self.tables {
             table.rows = None;
             table.reader.seek(hash);
@@ -137,20 +141,6 @@ impl StateReader {
     }
 
     fn next_rows(&mut self) -> Result<Option<RestoredRows>> {
-        let next = match self.ahead.take() {
-            None => self.read()?,
-            ahead => ahead,
-        };
-        let Some((mut rows, last)) = next else { return Ok(None) };
-        self.ahead = self.read()?;
-        rows.completes = match &self.ahead {
-            None => Some(u64::MAX),
-            Some((_, next)) => Some(last).filter(|last| last != next),
-        };
-        Ok(Some(rows))
-    }
-
-    fn read(&mut self) -> Result<Option<(RestoredRows, u64)>> {
         loop {
             let (last, turn) = match self.stretch.filter(|(_, turn)| *turn < self.tables.len()) {
                 Some(stretch) => stretch,
@@ -170,8 +160,10 @@ impl StateReader {
             self.held.count(self.tables.iter().map(|table| table.reader.bytes() + left(table)).sum());
             if let Some(rows) = rows {
                 let held = Some(Held::new(&self.memory, rows.get_array_memory_size()));
-                let rows = RestoredRows::uncounted(self.horizon.clone(), self.tables[turn].name.clone(), rows);
-                return Ok(Some((RestoredRows { _held: held, ..rows }, last)));
+                let completes =
+                    Some(last).filter(|last| !self.tables[turn..].iter().any(|table| table.may_have(*last)));
+                let (horizon, table) = (self.horizon.clone(), self.tables[turn].name.clone());
+                return Ok(Some(RestoredRows { horizon, table, rows, completes, _held: held }));
             }
         }
     }
