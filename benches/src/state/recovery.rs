@@ -64,16 +64,19 @@ async fn report(what: &str, cluster: &Cluster, job: &str, before: &BTreeSet<Stri
     until(|| Ok(keyed(cluster)?.iter().any(emits))).await?;
     let first = started.elapsed().as_secs_f64();
     // It is refused until the JobManager has heard that the job runs.
-    until(|| Ok(tokio::task::block_in_place(|| cluster.weir(&["checkpoint", job])).code == 0)).await?;
+    until(|| Ok(cluster.weir(&["checkpoint", job]).code == 0)).await?;
     println!("| {what} | {first:.2} | {:.1} |", started.elapsed().as_secs_f64());
     Ok(())
 }
 
 /// Takes a checkpoint, and answers its seconds and the bytes that it has written.
 fn checkpoint(cluster: &Cluster, job: &str) -> Result<(f64, f64)> {
-    let snapshot = tokio::task::block_in_place(|| cluster.weir_json(&["checkpoint", job]));
+    let snapshot = cluster.weir_json(&["checkpoint", job]);
     let number = |name: &str| snapshot[name].as_f64().with_context(|| format!("{name} of {snapshot}"));
-    Ok(((number("ended_at_ms")? - number("started_at_ms")?) / 1e3, number("exclusive_bytes")?))
+    let shown = cluster.weir_json(&["snapshots", "show", snapshot["id"].as_str().context("an id")?]);
+    let written =
+        shown["timings"].as_array().context("timings")?.iter().filter_map(|subtask| subtask["bytes"].as_f64());
+    Ok(((number("ended_at_ms")? - number("started_at_ms")?) / 1e3, written.sum()))
 }
 
 fn taken(cluster: &Cluster) -> Result<u64> {
