@@ -19,7 +19,7 @@ use crate::tables::frozen::{FrozenTable, RowRef};
 /// What the rows of a stretch may take with their values, …
 const STRETCH_BYTES: usize = 4 << 20;
 /// … unless all would be listed more often than this.
-const STRETCHES_MAX: usize = 24;
+const STRETCHES_MAX: usize = 12;
 /// What is held for each row of a stretch, beside its values.
 const ROW_BYTES: usize = size_of::<RowRef>() + size_of::<(u64, u32)>() + size_of::<u32>();
 /// The id of the column that tells the rows of a key apart.
