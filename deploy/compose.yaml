@@ -62,6 +62,7 @@ x-taskmanager-environment: &taskmanager-environment
   WEIR_TASKMANAGER_EXCHANGE__ADDRESS: 0.0.0.0:7500
   WEIR_TASKMANAGER_HTTP__ADDRESS: 0.0.0.0:7501
   WEIR_TASKMANAGER_SLOTS: 2
+  WEIR_TASKMANAGER_STATE__DIRECTORY: /var/lib/weir/state
   WEIR_TASKMANAGER_SECURITY__CA: /security/ca.pem
   WEIR_TASKMANAGER_SECURITY__CERTIFICATE: /security/node.pem
 
@@ -114,27 +115,28 @@ services:
     environment: {<<: *jobmanager-environment, WEIR_JOBMANAGER_CLUSTER__MEMBER: 3}
     volumes: ["jobmanager-3:/var/lib/weir/jobmanager", "snapshots:/var/lib/weir/snapshots", "jobmanager-3-security:/security:ro"]
 
+  # State that memory has no room for goes to a volume of each TaskManager.
   taskmanager-1:
     <<: *taskmanager
     environment:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-1
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-1:7500
-    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-1-security:/security:ro"]
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-1-security:/security:ro", /var/lib/weir/state]
   taskmanager-2:
     <<: *taskmanager
     environment:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-2
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-2:7500
-    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-2-security:/security:ro"]
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-2-security:/security:ro", /var/lib/weir/state]
   taskmanager-3:
     <<: *taskmanager
     environment:
       <<: *taskmanager-environment
       WEIR_TASKMANAGER_ID: taskmanager-3
       WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS: taskmanager-3:7500
-    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-3-security:/security:ro"]
+    volumes: ["snapshots:/var/lib/weir/snapshots", "taskmanager-3-security:/security:ro", /var/lib/weir/state]
 
   # The command line, as the admin: `docker-compose run --rm weir list`.
   weir:

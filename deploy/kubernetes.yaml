@@ -194,8 +194,10 @@ spec:
           readinessProbe: {httpGet: {path: /ready, port: 7501}, periodSeconds: 5}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: "2", memory: 4Gi}, limits: {memory: 4Gi}}
-          volumeMounts: [{name: snapshots, mountPath: /var/lib/weir/snapshots}, {name: tmp, mountPath: /tmp}, {name: security, mountPath: /security, readOnly: true}]
+          volumeMounts: [{name: snapshots, mountPath: /var/lib/weir/snapshots}, {name: tmp, mountPath: /tmp}, {name: state, mountPath: /var/tmp}, {name: security, mountPath: /security, readOnly: true}]
       volumes:
         - {name: tmp, emptyDir: {}}
+        # For state that memory has no room for.
+        - {name: state, emptyDir: {}}
         - {name: snapshots, persistentVolumeClaim: {claimName: weir-snapshots}}
         - {name: security, secret: {secretName: weir-taskmanager, defaultMode: 0440}}

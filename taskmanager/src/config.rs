@@ -1,7 +1,7 @@
 //! What a TaskManager can be told, by file, environment and flags.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,8 @@ use crate::exchange;
 /// The program as configuration and logs know it.
 pub const PROGRAM: Program = Program { name: "weir-taskmanager", env_prefix: "WEIR_TASKMANAGER_" };
 
+/// For temporary files that may be large.
+const LASTING_TMP: &str = "/var/tmp";
 /// More slots than any machine has cores for; each is a thread.
 const SLOTS_MAX: u32 = 1024;
 /// A channel that sends further ahead than this wastes memory.
@@ -216,7 +218,7 @@ fn that_others_reach(own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
 pub struct StateConfig {
     /// What state by key may hold in memory; the rest lies in `directory`. By default, and at most, seven eighths of `memory_budget`.
     pub memory: Option<ByteSize>,
-    /// On a disk of this machine; TaskManagers may share it, and nothing there outlives them. By default `$TMPDIR`, or `/var/tmp`.
+    /// On a disk of this machine; TaskManagers may share it, and nothing there outlives them. By default `$TMPDIR`, `/var/tmp` or `/tmp`.
     pub directory: Option<PathBuf>,
     /// What may lie there; a subtask that needs more fails. By default as much as the disk has room for.
     pub disk_budget: Option<ByteSize>,
@@ -228,8 +230,11 @@ impl StateConfig {
     /// # Errors
     /// `IO` if a directory was named, and cannot be used.
     pub fn open(&self, threads: Handle) -> Result<SpillSpace> {
-        // `/tmp` is memory on many systems.
-        let usual = || std::env::var_os("TMPDIR").filter(|path| !path.is_empty()).unwrap_or("/var/tmp".into()).into();
+        let usual = || match std::env::var_os("TMPDIR") {
+            // `/tmp` is memory on many systems.
+            None if Path::new(LASTING_TMP).is_dir() => LASTING_TMP.into(),
+            _ => std::env::temp_dir(),
+        };
         let bytes = |size: Option<ByteSize>| size.map_or(u64::MAX, |size| size.0);
         let disk = SpillDisk::new(self.directory.clone().unwrap_or_else(usual), bytes(self.disk_budget));
         match disk.check() {
