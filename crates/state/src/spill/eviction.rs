@@ -3,6 +3,7 @@
 //! Memory is short when this runs. So hashes are cut into stretches, and the rows of one stretch at a time are put in order.
 
 use std::iter::Peekable;
+use std::ops::Range;
 use std::vec;
 
 use weir_types::Result;
@@ -14,14 +15,14 @@ use super::timers::Timer;
 use crate::format::columns;
 use crate::snapshot::gather::Gathered;
 use crate::snapshot::sort::{Placed, survey};
-use crate::tables::frozen::{FrozenTable, RowRef};
+use crate::tables::frozen::{FrozenTable, HashedRow, RowRef};
 
-/// What the rows of a stretch may take with their values, …
-const STRETCH_BYTES: usize = 4 << 20;
+/// Rows that are put in order at once, …
+const STRETCH_ROWS: usize = 256 << 10;
 /// … unless all would be listed more often than this.
-const STRETCHES_MAX: usize = 12;
-/// What is held for each row of a stretch, beside its values.
-const ROW_BYTES: usize = size_of::<RowRef>() + size_of::<(u64, u32)>() + size_of::<u32>();
+const STRETCHES_MAX: usize = 8;
+/// Rows whose values are read together: they stay in the core's cache from their first column to their last.
+const CHUNK_ROWS: usize = 128;
 /// The id of the column that tells the rows of a key apart.
 const NUMBER: &str = "number";
 
@@ -41,56 +42,50 @@ struct Part<'t> {
     frozen: &'t FrozenTable,
     /// The table, and its number.
     table: (&'t Table, usize),
-    rows: Vec<RowRef>,
-    /// The hash of each row and its place among `rows`, ascending.
-    order: Vec<(u64, u32)>,
-    places: Vec<u32>,
-    columns: Vec<Gathered<'t>>,
+    /// Ascending.
+    rows: Vec<HashedRow>,
     /// So many are written.
     written: usize,
+    /// Those whose values are in `columns`.
+    gathered: Range<usize>,
+    columns: Vec<Gathered<'t>>,
 }
 
 impl Part<'_> {
-    fn gather(&mut self, stretch: KeyRange) {
-        let Self { frozen, rows, order, places, columns, written, .. } = self;
-        rows.clear();
-        order.clear();
-        (frozen.rows)(&mut |shown| {
-            for row in
-                shown.iter().filter(|row| row.hash.wrapping_sub(stretch.start()) <= stretch.end() - stretch.start())
-            {
-                order.push((row.hash, rows.len() as u32));
-                rows.push(row.row);
-            }
-        });
-        order.sort_unstable();
-        places.resize(rows.len(), 0);
-        (0..).zip(order.iter()).for_each(|(place, (_, row))| places[*row as usize] = place);
-        for ((_, gather), values) in frozen.columns.iter().zip(columns) {
-            gather.gather(Placed { rows, places }, values);
-        }
-        *written = 0;
+    fn list(&mut self, stretch: KeyRange) {
+        self.rows.clear();
+        let is_within = |row: &&HashedRow| row.hash.wrapping_sub(stretch.start()) <= stretch.end() - stretch.start();
+        (self.frozen.rows)(&mut |shown| self.rows.extend(shown.iter().filter(is_within)));
+        self.rows.sort_unstable();
+        (self.written, self.gathered) = (0, 0..0);
     }
 
-    /// Gives the rows numbers from `next` on.
-    fn renumber(&mut self, next: &mut i64) {
-        let Some(column) = self.frozen.columns.iter().position(|(field, _)| columns::id(field) == NUMBER) else {
-            return;
-        };
-        for number in &mut self.columns[column].words[..self.rows.len()] {
-            *number = *next;
-            *next += 1;
+    /// Reads the values of the next rows, which get numbers from `next_number` on if there is one.
+    fn gather(&mut self, next_number: &mut Option<&mut i64>) {
+        self.gathered = self.written..self.rows.len().min(self.written + CHUNK_ROWS);
+        let rows: Vec<RowRef> = self.rows[self.gathered.clone()].iter().map(|row| row.row).collect();
+        let places: Vec<u32> = (0..rows.len() as u32).collect();
+        for ((field, gather), values) in self.frozen.columns.iter().zip(&mut self.columns) {
+            gather.gather(Placed { rows: &rows, places: &places }, values);
+            if let Some(next) = next_number.as_deref_mut().filter(|_| columns::id(field) == NUMBER) {
+                values.words.iter_mut().zip(*next..).for_each(|(number, new)| *number = new);
+                *next += rows.len() as i64;
+            }
         }
     }
 
     fn next_hash(&self) -> Option<u64> {
-        self.order.get(self.written).map(|(hash, _)| *hash)
+        self.rows.get(self.written).map(|row| row.hash)
     }
 
-    fn encode(&mut self, hash: u64, into: &mut Vec<u8>) {
-        let rows = self.order[self.written..].iter().take_while(|(other, _)| *other == hash).count();
-        if rows > 0 {
-            self.table.0.encode(self.table.1, &self.columns, self.written..self.written + rows, into);
+    fn encode(&mut self, hash: u64, next_number: &mut Option<&mut i64>, into: &mut Vec<u8>) {
+        while self.next_hash() == Some(hash) {
+            if self.written == self.gathered.end {
+                self.gather(next_number);
+            }
+            let rows = self.rows[self.written..self.gathered.end].iter().take_while(|row| row.hash == hash).count();
+            let first = self.written - self.gathered.start;
+            self.table.0.encode(self.table.1, &self.columns, first..first + rows, into);
             self.written += rows;
         }
     }
@@ -101,7 +96,6 @@ pub(super) struct Eviction<'t> {
     parts: Vec<Part<'t>>,
     /// Of all tables.
     pub(super) rows: usize,
-    stretches: usize,
 }
 
 /// What is said of entries beside their rows.
@@ -118,31 +112,26 @@ pub(super) struct Marks<'a> {
 impl<'t> Eviction<'t> {
     /// Of tables with their numbers among those that are `known`.
     pub(super) fn new(tables: &[(&'t FrozenTable, usize)], known: &'t [Table]) -> Self {
-        let (mut parts, mut all_rows, mut bytes) = (Vec::new(), 0, 0);
-        for &(frozen, number) in tables {
-            let width: usize = frozen.columns.iter().map(|(field, _)| Gathered::width(field.data_type())).sum();
-            let count = survey(&frozen.rows).rows;
-            (all_rows, bytes) = (all_rows + count, bytes + count * (ROW_BYTES + width));
+        let part = |&(frozen, number): &(&'t FrozenTable, usize)| {
             let columns = frozen.columns.iter().map(|_| Gathered::default()).collect();
-            let (rows, order, places) = Default::default();
-            parts.push(Part { frozen, table: (&known[number], number), rows, order, places, columns, written: 0 });
+            Part { frozen, table: (&known[number], number), rows: Vec::new(), written: 0, gathered: 0..0, columns }
+        };
+        Self {
+            parts: tables.iter().map(part).collect(),
+            rows: tables.iter().map(|(frozen, _)| survey(&frozen.rows).rows).sum(),
         }
-        Self { parts, rows: all_rows, stretches: bytes.div_ceil(STRETCH_BYTES).clamp(1, STRETCHES_MAX) }
     }
 
     /// Answers the bytes of all entries, and of those without rows.
     pub(super) fn write(mut self, range: KeyRange, mut marks: Marks<'_>, run: &mut RunWriter) -> Result<(u64, u64)> {
         let (mut rows, mut bytes, mut empty) = (Vec::new(), 0, 0);
-        for stretch in stretches(range, self.stretches) {
-            for part in &mut self.parts {
-                part.gather(stretch);
-                marks.next_number.iter_mut().for_each(|next| part.renumber(next));
-            }
+        for stretch in stretches(range, self.rows.div_ceil(STRETCH_ROWS).clamp(1, STRETCHES_MAX)) {
+            self.parts.iter_mut().for_each(|part| part.list(stretch));
             loop {
                 let replaced = marks.replaced.peek().copied().filter(|hash| *hash <= stretch.end());
                 let Some(hash) = self.parts.iter().filter_map(Part::next_hash).chain(replaced).min() else { break };
                 rows.clear();
-                self.parts.iter_mut().for_each(|part| part.encode(hash, &mut rows));
+                self.parts.iter_mut().for_each(|part| part.encode(hash, &mut marks.next_number, &mut rows));
                 let passed = marks.timers.iter().take_while(|timer| timer.hash < hash).count();
                 marks.timers = &marks.timers[passed..];
                 let timer = marks.timers.first().filter(|timer| timer.hash == hash && !rows.is_empty());

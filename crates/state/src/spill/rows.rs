@@ -1,7 +1,7 @@
 //! The rows of an entry as bytes, and back as columns.
 //!
 //! ```text
-//! rows    for each table that has any: its number, how many rows, the rows
+//! rows    any number of times: the number of a table, how many rows, the rows
 //! row     a bit for each column, set for a null; then the other values
 //! ```
 //!

@@ -20,7 +20,7 @@ use super::filter::Filter;
 use super::timers::{Timer, Timers};
 
 /// A block ends once it has so many bytes.
-const BLOCK_BYTES: usize = 1024;
+const BLOCK_BYTES: usize = 512;
 const HEAD_BYTES: usize = 8;
 /// What an entry takes beside its rows, about.
 pub(super) const ENTRY_BYTES: usize = 12;
