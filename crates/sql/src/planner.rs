@@ -4,7 +4,6 @@ mod declare;
 mod inherited;
 mod sorted;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
-use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, Operator, SinkSpec, SortColumn};
+use weir_types::graph::{JobGraph, JobOptions, Operator, SinkSpec, SortColumn};
 use weir_types::ids::Parallelism;
 use weir_types::restore::ClaimMode;
 use weir_types::{Error, Result};
@@ -51,8 +50,6 @@ pub struct PlanContext {
     pub client: Option<String>,
     /// How joins are planned.
     pub joins: Joins,
-    /// About how many rows tables have, of those that an earlier plan has [`weighed`](Planned::weighed).
-    pub sizes: Vec<(ConnectorSpec, u64)>,
 }
 
 /// What a script asks for.
@@ -82,8 +79,6 @@ pub struct Planned {
     pub is_query: bool,
     /// How the rows of the query are sorted, as far as they show it: they do not come so.
     pub order: Vec<SortColumn>,
-    /// Tables whose sizes might lead to another order of joins.
-    pub weighed: Vec<ConnectorSpec>,
     /// Of a statement at the prompt: what the session has said by now.
     pub session: Session,
     /// Of a statement at the prompt: what is to be declared for all scripts.
@@ -189,8 +184,6 @@ struct Planner<'a> {
     built_upon: BTreeSet<String>,
     /// See [`Planned::order`].
     order: Vec<SortColumn>,
-    /// See [`Planned::weighed`].
-    weighed: RefCell<Vec<ConnectorSpec>>,
 }
 
 impl<'a> Planner<'a> {
@@ -209,7 +202,6 @@ impl<'a> Planner<'a> {
             hidden: Catalog::default(),
             built_upon: BTreeSet::new(),
             order: Vec::new(),
-            weighed: RefCell::default(),
         })
     }
 
@@ -443,14 +435,8 @@ impl<'a> Planner<'a> {
 
     fn job(&self, writes: &[Write]) -> Result<Job> {
         let written: Vec<&Arc<Rel>> = writes.iter().map(|write| &write.rel).collect();
-        let mut optimizer = Optimizer::new(
-            &self.catalog,
-            (&self.context.joins, &self.context.sizes),
-            !self.settings.keeps_order,
-            &written,
-        );
+        let mut optimizer = Optimizer::new(&self.catalog, &self.context.joins, !self.settings.keeps_order, &written);
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
-        self.weighed.borrow_mut().extend(optimizer.weighed());
         let mut lowering = Lowering::new(&self.catalog, self.time_zone());
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
@@ -523,7 +509,6 @@ impl<'a> Planner<'a> {
             keeps_joins,
             is_query,
             order: self.order,
-            weighed: self.weighed.take(),
             session,
             changes,
         })

@@ -74,17 +74,6 @@ impl Reach {
         blocking(move || with_paths.iter().try_for_each(bounds::check)).await
     }
 
-    /// About how many rows tables have, of those that may be read: the order of joins would tell of others.
-    pub(crate) async fn sizes(&self, store: &StoreClient, tables: &[ConnectorSpec]) -> Vec<(ConnectorSpec, u64)> {
-        let may_be_read = |table: &&ConnectorSpec| match stream(table) {
-            Ok(Some(stream)) => self.caller.rights.is_admin() || self.check_stream(&stream).is_ok(),
-            Ok(None) => self.is_bounded().is_ok(),
-            Err(_) => false,
-        };
-        let tables: Vec<&ConnectorSpec> = tables.iter().filter(may_be_read).collect();
-        weir_connector_control::sizes(store, &tables, &self.bounds).await
-    }
-
     /// Reader groups that a job names lie where their streams do.
     pub(crate) async fn check_groups(&self, store: &StoreClient, graph: &JobGraph) -> Result<()> {
         let tables =

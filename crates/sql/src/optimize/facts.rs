@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
-use weir_types::graph::{ConnectorSpec, JoinKind, RankFunction};
+use weir_types::graph::{JoinKind, RankFunction};
 
 use super::conditions::{following, is_exact, is_movable, subject};
 use crate::relations::simplify::conjuncts;
@@ -74,35 +74,17 @@ pub(super) fn uncast(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// What has been found out.
-pub(super) struct Facts<'a> {
-    /// By relation; each is kept, as it is known by its address.
-    known: HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>,
-    /// See [`crate::PlanContext::sizes`].
-    sizes: &'a [(ConnectorSpec, u64)],
-    /// Tables whose size was asked for in vain.
-    pub(super) unmeasured: Vec<ConnectorSpec>,
-}
+/// What has been found out, by relation; each is kept, as it is known by its address.
+#[derive(Default)]
+pub(super) struct Facts(HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>);
 
-impl<'a> Facts<'a> {
-    pub(super) fn new(sizes: &'a [(ConnectorSpec, u64)]) -> Self {
-        Self { known: HashMap::new(), sizes, unmeasured: Vec::new() }
-    }
-
-    fn size(&mut self, table: &ConnectorSpec) -> Option<u64> {
-        let found = self.sizes.iter().find(|(known, _)| known == table).map(|(_, rows)| *rows);
-        if found.is_none() && !self.unmeasured.contains(table) {
-            self.unmeasured.push(table.clone());
-        }
-        found
-    }
-
+impl Facts {
     pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<Known> {
-        if let Some((_, known)) = self.known.get(&Arc::as_ptr(rel)) {
+        if let Some((_, known)) = self.0.get(&Arc::as_ptr(rel)) {
             return Rc::clone(known);
         }
         let known = Rc::new(self.found_out(rel));
-        self.known.insert(Arc::as_ptr(rel), (Arc::clone(rel), Rc::clone(&known)));
+        self.0.insert(Arc::as_ptr(rel), (Arc::clone(rel), Rc::clone(&known)));
         known
     }
 
@@ -113,8 +95,6 @@ impl<'a> Facts<'a> {
                 let rows = table.kind().rows_max(&table.connector);
                 let key = table.primary_key.iter().copied().filter(|_| rows != Some(1)).collect();
                 let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
-                // What was measured may change: no key follows from it.
-                let rows = rows.or_else(|| self.size(&table.connector));
                 let (rows, changes) = (rows.map(|rows| rows as f64), !table.connector.brings().is_inserts());
                 Known { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
             }

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use weir_types::Result;
-use weir_types::graph::ConnectorSpec;
 use weir_types::ids::OperatorUid;
 
 use crate::relations::Rel;
@@ -46,9 +45,7 @@ pub(crate) struct Optimizer<'a> {
     joins: &'a Joins,
     /// Whether joins may leave the order of the script.
     reorders: bool,
-    facts: Facts<'a>,
-    /// Whether an order of joins was chosen.
-    has_chosen: bool,
+    facts: Facts,
     /// Relations with several readers: a filter of one is none of the others'.
     shared: HashSet<*const Rel>,
     /// What has become of relations; each is kept, as it is known by its address.
@@ -58,12 +55,7 @@ pub(crate) struct Optimizer<'a> {
 }
 
 impl<'a> Optimizer<'a> {
-    pub(crate) fn new(
-        catalog: &'a Catalog,
-        (joins, sizes): (&'a Joins, &'a [(ConnectorSpec, u64)]),
-        reorders: bool,
-        written: &[&Arc<Rel>],
-    ) -> Self {
+    pub(crate) fn new(catalog: &'a Catalog, joins: &'a Joins, reorders: bool, written: &[&Arc<Rel>]) -> Self {
         let (mut seen, mut shared, mut waiting) = (HashSet::new(), HashSet::new(), written.to_vec());
         while let Some(rel) = waiting.pop() {
             match seen.insert(Arc::as_ptr(rel)) {
@@ -75,8 +67,7 @@ impl<'a> Optimizer<'a> {
             catalog,
             joins,
             reorders,
-            facts: Facts::new(sizes),
-            has_chosen: false,
+            facts: Facts::default(),
             shared,
             done: HashMap::new(),
             staying: HashMap::new(),
@@ -89,11 +80,6 @@ impl<'a> Optimizer<'a> {
             Joins::AsWritten => Ok(Arc::clone(rel)),
             Joins::Anew | Joins::Like(_) => self.passing(rel, Vec::new()),
         }
-    }
-
-    /// The tables whose sizes would have had a say.
-    pub(crate) fn weighed(self) -> Vec<ConnectorSpec> {
-        if self.has_chosen { self.facts.unmeasured } else { Vec::new() }
     }
 
     /// The same, of the rows that pass these filters.
