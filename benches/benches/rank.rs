@@ -13,7 +13,7 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, TimestampMill
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::Batch;
-use weir_dataflow::operator::{Collector, Operator};
+use weir_dataflow::operator::{Collector, Keyed};
 use weir_dataflow::rank::build;
 use weir_dataflow::ttl::StateTtl;
 use weir_types::graph::{Output, RankFunction, RankSpec, RowChanges, SortColumn};
@@ -123,7 +123,7 @@ fn rank(criterion: &mut Criterion) {
     for (name, spec) in [("last", last), ("top", top)] {
         group.bench_function(name, |bencher| {
             let operator = || build(&spec, &schema(false), schema(spec.rank_column), KeyRange::FULL, &ttl).unwrap();
-            let run = |mut operator: Box<dyn Operator>| {
+            let run = |mut operator: Box<dyn Keyed>| {
                 let mut out = Count(0);
                 for rows in &bids {
                     operator.process(Batch::inserts(rows.clone()), &mut out).unwrap();

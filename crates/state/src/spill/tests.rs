@@ -203,7 +203,7 @@ fn rows_that_have_outlived_their_time_leave_the_disk_unless_they_wait() {
     first.timers.push(Timer { due_ms: 7, hash: hash(1) });
     tables.evict(&mut first, LIMITS).unwrap();
     tables.evict(&mut evicted(&one_text_each(3..4, 1), 5_150), LIMITS).unwrap();
-    merge(&mut tables, 5_201);
+    merge(&mut tables, 5_210);
     assert_eq!(tables.next_due_ms(), Some(7));
     assert_eq!(rows_of(tables.load_all().unwrap()).into_keys().collect::<Vec<_>>(), [1, 3]);
 }
