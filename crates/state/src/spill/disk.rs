@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -26,11 +26,6 @@ impl SpillDisk {
     /// No more than `limit` bytes in `directory`, which is made when it is needed.
     pub fn new(directory: impl Into<PathBuf>, limit: u64) -> Arc<Self> {
         Arc::new(Self { directory: directory.into(), limit, used: AtomicU64::new(0), written: AtomicU64::new(0) })
-    }
-
-    /// Where it is.
-    pub fn directory(&self) -> &Path {
-        &self.directory
     }
 
     /// Bytes that lie there.

@@ -6,7 +6,6 @@
 //!
 //! Nothing here outlives the process, or is ever synced: snapshots are what is durable, and they are written from the runs.
 
-mod bytes;
 mod disk;
 mod eviction;
 mod filter;

@@ -14,11 +14,11 @@ use arrow::array::{ArrayRef, NullBufferBuilder, RecordBatch, UInt64Array};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use weir_types::{Error, Result};
 
-use super::bytes::{Reader, put, put_signed};
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, HASH_COLUMN};
 use crate::snapshot::gather::Gathered;
 use crate::tables::frozen::FrozenTable;
 use crate::tables::values::{Form, Values, arrow_error};
+use crate::tables::varint::{Reader, put, put_signed};
 
 /// A table that has been spilled.
 #[derive(Clone, Debug)]

@@ -14,10 +14,10 @@ use crc32c::crc32c;
 use weir_types::key_range::KeyRange;
 use weir_types::{Code, Error, Result};
 
-use super::bytes::{Reader, put, put_signed};
 use super::disk::{SpillDisk, SpillFile};
 use super::filter::Filter;
 use super::timers::{Timer, Timers};
+use crate::tables::varint::{Reader, put, put_signed};
 
 /// A block ends once it has so many bytes.
 const BLOCK_BYTES: usize = 512;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use weir_types::Result;
 
-use super::bytes::{Reader, put_signed};
 use super::run::{Blocks, RunFile};
+use crate::tables::varint::{Reader, put_signed};
 
 /// Read at once: every run holds as much.
 const AHEAD_BYTES: usize = 8 << 10;

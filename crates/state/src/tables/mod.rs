@@ -12,3 +12,4 @@ pub mod pages;
 pub mod rows;
 mod tombstones;
 pub mod values;
+pub(crate) mod varint;

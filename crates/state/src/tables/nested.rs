@@ -16,12 +16,11 @@ use arrow::error::ArrowError;
 use weir_types::{Code, Error, Result};
 
 use crate::tables::values::{Data, Form, Values, arrow_error, float_key};
+use crate::tables::varint::{Reader, put, put_signed};
 
 /// Stands for a part that is null; any other byte is followed by its value.
 const NULL: u8 = 0;
 const PRESENT: u8 = 1;
-/// In a byte of a number: more of it follows.
-const MORE: u8 = 0x80;
 
 /// Whether values of this type have parts.
 pub(crate) fn is_nested(data_type: &DataType) -> bool {
@@ -158,26 +157,26 @@ impl Column {
     fn put(&self, row: usize, out: &mut Vec<u8>) {
         match &self.parts {
             Parts::None(values) => match &values.data {
-                Data::Words(words) => put_number((words[row] << 1 ^ words[row] >> (i64::BITS - 1)) as u64, out),
+                Data::Words(words) => put_signed(out, words[row]),
                 Data::Floats(floats) => out.extend(float_key(floats[row]).to_le_bytes()),
                 Data::Wides(wides) => out.extend(wides[row].to_le_bytes()),
                 Data::Bytes(bytes) => {
                     let value = bytes.value(row);
-                    put_number(value.len() as u64, out);
+                    put(out, value.len() as u64);
                     out.extend_from_slice(value);
                 }
             },
             Parts::Row(fields) => fields.iter().for_each(|field| field.put_any(row, out)),
             Parts::Array(spans, element) => {
                 let span = spans.of(row);
-                put_number(span.len() as u64, out);
+                put(out, span.len() as u64);
                 span.for_each(|place| element.put_any(place, out));
             }
             Parts::Map(spans, [key, value]) => {
                 let mut entries: Vec<(Vec<u8>, usize)> =
                     spans.of(row).map(|place| (key.in_order(place), place)).collect();
                 entries.sort_unstable();
-                put_number(entries.len() as u64, out);
+                put(out, entries.len() as u64);
                 for (_, place) in entries {
                     key.put_any(place, out);
                     value.put_any(place, out);
@@ -330,25 +329,11 @@ fn offsets(lengths: &[usize]) -> Result<OffsetBuffer<i32>> {
     }
 }
 
-/// Seven bits to a byte, the lowest first: small numbers are short.
-fn put_number(mut number: u64, out: &mut Vec<u8>) {
-    while number >= u64::from(MORE) {
-        out.push(number as u8 | MORE);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
 fn take_number(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..u64::BITS).step_by(7) {
-        let [byte] = *take(bytes, 1)? else { return None };
-        number |= u64::from(byte & !MORE) << shift;
-        if byte & MORE == 0 {
-            return Some(number);
-        }
-    }
-    None
+    let mut reader = Reader(bytes);
+    let number = reader.number();
+    *bytes = reader.0;
+    number
 }
 
 fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {

@@ -1,8 +1,10 @@
 //! Numbers in as few bytes as hold them (<https://protobuf.dev/programming-guides/encoding/#varints>).
+//!
+//! Nested keys are hashed and stored in this form: it never changes.
 
 /// Appends a number, seven bits to a byte.
 #[inline]
-pub(super) fn put(into: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put(into: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         into.push(number as u8 | 0x80);
         number >>= 7;
@@ -12,17 +14,17 @@ pub(super) fn put(into: &mut Vec<u8>, mut number: u64) {
 
 /// The same for one that is short if it is near zero, either way.
 #[inline]
-pub(super) fn put_signed(into: &mut Vec<u8>, number: i64) {
+pub(crate) fn put_signed(into: &mut Vec<u8>, number: i64) {
     put(into, (number << 1 ^ number >> (i64::BITS - 1)) as u64);
 }
 
 /// Bytes that are being read; whatever they end within is none.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     #[inline]
-    pub(super) fn number(&mut self) -> Option<u64> {
+    pub(crate) fn number(&mut self) -> Option<u64> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let (&byte, rest) = self.0.split_first()?;
@@ -36,20 +38,20 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(super) fn signed(&mut self) -> Option<i64> {
+    pub(crate) fn signed(&mut self) -> Option<i64> {
         self.number().map(|number| (number >> 1) as i64 ^ -((number & 1) as i64))
     }
 
     /// Eight bytes, the lowest first.
     #[inline]
-    pub(super) fn word(&mut self) -> Option<u64> {
+    pub(crate) fn word(&mut self) -> Option<u64> {
         let (word, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(u64::from_le_bytes(*word))
     }
 
     #[inline]
-    pub(super) fn take(&mut self, bytes: usize) -> Option<&'a [u8]> {
+    pub(crate) fn take(&mut self, bytes: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(bytes)?;
         self.0 = rest;
         Some(taken)
@@ -57,7 +59,7 @@ impl<'a> Reader<'a> {
 
     /// Bytes with their number before them.
     #[inline]
-    pub(super) fn counted(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn counted(&mut self) -> Option<&'a [u8]> {
         let bytes = usize::try_from(self.number()?).ok()?;
         self.take(bytes)
     }
