@@ -161,7 +161,7 @@ mod tests {
             ("properties.sasl.oauthbearer.token.endpoint.url", "file:///a"),
             ("properties.ssl.keystore.location", "/b"),
             ("topic", "/none"),
-            ("value.avro-confluent.url", "http://registry.invalid"),
+            ("value.avro-confluent.url", "http://schemas.example"),
             ("value.protobuf.schema-file", "file:///c"),
         ];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
