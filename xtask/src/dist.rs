@@ -67,6 +67,8 @@ fn build(glibc: &str, output: &Path) -> Result<PathBuf> {
     command.args(["--bin", "weir-all", "--bin", "weir-pages"]);
     // It would be stripped.
     command.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
+    // Slower to build, and smaller.
+    command.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1");
     let mut built = run::target_directory()?;
     if glibc != "host" {
         // Cargo does not know which C library it has built against, and would take what it has for another one.

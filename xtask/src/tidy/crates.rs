@@ -14,7 +14,7 @@ use crate::run;
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
 const MAY_LINK: [(&str, &[&str]); 30] = [
     ("weir-types", &[]),
-    ("weir-durable", &[]),
+    ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
     ("weir-coordination", &["weir-types"]),
     ("weir-replication", &["weir-types", "weir-durable"]),
