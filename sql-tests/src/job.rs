@@ -395,6 +395,7 @@ impl Job {
             checkpoint_root: String::new(),
             store_address: Default::default(),
             markers: false,
+            roots: Vec::new(),
         })
     }
 }

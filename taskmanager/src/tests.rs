@@ -143,6 +143,7 @@ fn deployment(graph: &JobGraph, attempt: u32, on: &[&Session]) -> Deployment {
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        roots: Vec::new(),
     }
 }
 

@@ -159,6 +159,7 @@ pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<Spl
         checkpoint_root: String::new(),
         store_address: Default::default(),
         markers: false,
+        roots: Vec::new(),
     }
 }
 

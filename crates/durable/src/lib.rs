@@ -1,7 +1,9 @@
-//! Directories and small files that survive a crash of the machine.
+//! Directories and small files that survive a crash of the machine, and the [`bounds`] that paths lie within.
 //!
 //! On Linux a file's name is an entry of its directory: it is durable only once the directory is fsynced, and that
 //! directory only once its own parent is (see fsync(2)). Everything here keeps that order. All of it blocks.
+
+pub mod bounds;
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -34,6 +34,8 @@ pub struct Deployment {
     /// The attempt's marker file lies in the directories that it writes to: whoever does not see it there must not write. Older
     /// builds put none there.
     pub markers: bool,
+    /// The roots of the job's namespace: a snapshot that is named as below one must lie there on every machine, wherever links lead.
+    pub roots: Vec<String>,
 }
 
 /// Where a subtask runs.

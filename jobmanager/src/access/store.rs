@@ -50,6 +50,12 @@ impl Gate {
         token.ok().flatten().filter(|_| self.0.is_secured)
     }
 
+    /// The roots of a job's namespace.
+    pub(crate) fn roots_of(&self, job: &JobId) -> Vec<String> {
+        let bounds = self.state(|state| state.jobs.get(job).map(|record| self.0.config.bounds(&record.namespace)));
+        bounds.ok().flatten().unwrap_or_default().roots().collect()
+    }
+
     /// Keeps the store told, for as long as this JobManager leads; never ends.
     pub(crate) async fn keep_store_told(&self, store: &StoreClient) {
         let mut made = self.0.telling.made.subscribe();

@@ -85,6 +85,7 @@ impl From<&Deployment> for pb::Deployment {
             checkpoint_root,
             store_address,
             markers,
+            roots,
         } = deployment;
         let StoreAddress { address, id, token } = store_address;
         Self {
@@ -100,6 +101,7 @@ impl From<&Deployment> for pb::Deployment {
             store: id.as_ref().map(ToString::to_string),
             store_token: token.as_ref().map(|token| token.reveal().to_owned()),
             markers: *markers,
+            roots: roots.clone(),
         }
     }
 }
@@ -121,6 +123,7 @@ impl TryFrom<pb::Deployment> for Deployment {
             store,
             store_token,
             markers,
+            roots,
         } = deployment;
         Ok(Self {
             term: Term(term),
@@ -137,6 +140,7 @@ impl TryFrom<pb::Deployment> for Deployment {
                 token: store_token.map(Secret::new),
             },
             markers,
+            roots,
         })
     }
 }
@@ -220,6 +224,7 @@ mod tests {
                 token: Some(Secret::new("t")),
             },
             markers: true,
+            roots: vec!["/data/shop".to_owned()],
         };
         let message = ToTaskManager::Deploy(Box::new(deployment));
         assert_eq!(ToTaskManager::try_from(pb::JobManagerMessage::from(&message)).unwrap(), message);

@@ -150,6 +150,7 @@ impl Core {
                 token: None,
             },
             markers: true,
+            roots: Vec::new(),
         };
         tracing::info!(%job, %attempt, task_managers = task_managers.len(), "deploying");
         let retained = self.scheduler.retained_by(&job);

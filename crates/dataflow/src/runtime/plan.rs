@@ -67,6 +67,8 @@ pub struct SubtaskPlan {
     pub replaces_all: bool,
     /// Whether the attempt's marker file lies in the directories that it writes to.
     pub markers: bool,
+    /// What the directories of snapshots are held against.
+    pub roots: Arc<[String]>,
 }
 
 /// The plans of all subtasks that `this` TaskManager runs.
@@ -157,6 +159,7 @@ impl<'a> Planner<'a> {
             store_address: self.deployment.store_address.clone(),
             replaces_all: !self.placements.values().any(|at| at.chain == chain.id && at.started_in.is_some()),
             markers: self.deployment.markers,
+            roots: self.deployment.roots.as_slice().into(),
         })
     }
 

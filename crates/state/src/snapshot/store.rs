@@ -18,6 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, fadvise};
+use weir_durable::bounds::Bounds;
 use weir_types::snapshot::SHARED_PREFIX;
 use weir_types::{Code, Error, Result, location};
 
@@ -132,6 +133,17 @@ pub trait StoredFile: Send {
 /// `UNSUPPORTED` for other kinds of URLs.
 pub fn open_store(location: &str) -> Result<Box<dyn SnapshotStore>> {
     Ok(Box::new(LocalDirectory::new(location::path(location)?)))
+}
+
+/// Holds the directory at `location` against the roots of its job's namespace, as this process sees both.
+///
+/// # Errors
+/// `PERMISSION_DENIED` if a link leads out of them; as [`open_store`].
+pub fn check_roots(location: &str, roots: &[String]) -> Result<()> {
+    let (bounds, path) = (Bounds::new(roots.iter().map(PathBuf::from)), Path::new(location::path(location)?));
+    bounds.check_snapshot(path)?;
+    // A manifest may name files there too.
+    path.parent().map_or(Ok(()), |parent| bounds.check_snapshot(&parent.join(SHARED_DIRECTORY)))
 }
 
 /// A directory of this machine, or of a file system shared by all.

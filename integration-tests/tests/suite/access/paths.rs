@@ -86,6 +86,28 @@ fn a_taskmanager_looks_again_where_a_link_leads_when_it_opens_a_file() {
 }
 
 #[test]
+fn a_taskmanager_looks_again_where_a_link_leads_when_it_restores_a_snapshot() {
+    const COUNTING: &str = "SET 'restart-strategy.type' = 'none';
+        CREATE TABLE i (a INT) WITH ('connector' = 'datagen', 'rows-per-second' = '100');
+        CREATE TABLE o (a INT, n BIGINT) WITH ('connector' = 'blackhole');
+        INSERT INTO o SELECT a, COUNT(*) FROM i GROUP BY a;";
+    let mut site = with_files(&[r#"access.roots=["shop={files}/shop"]"#]);
+    let ada = site.token("ada", &["developer:shop"]);
+    let first = site.submit(&ada, COUNTING, &[]);
+    let saved = text(&site.json(&ada, &["savepoint", &first, &site.file("shop/saved")])["directory"]);
+    site.ok(&ada, &["cancel", &first]);
+    site.cluster.kill("tm-1");
+    until("it is missed", || site.json(&ada, &["cluster", "status"])["task_managers"] == serde_json::json!([]));
+    let job = site.submit(&ada, COUNTING, &["-s", &saved]);
+    fs::rename(site.file("shop/saved"), site.file("bank/saved")).expect("a directory");
+    symlink(site.file("bank/saved"), site.file("shop/saved")).expect("a link");
+    site.cluster.restart("tm-1");
+    let shown = || site.json(&ada, &["job", "show", &job])["job"].clone();
+    until("the job has failed", || shown()["state"] == "FAILED");
+    assert_eq!(shown()["failure"]["message"], format!("{saved} lies outside the roots"));
+}
+
+#[test]
 fn without_roots_admins_alone_name_paths() {
     let site = with_files(&[]);
     let ada = site.token("ada", &["developer:shop"]);

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::info;
+use weir_state::store::check_roots;
 use weir_state::{Horizon, LocalCopies, read_state};
 use weir_types::changelog::Changelog;
 use weir_types::deployment::ChannelId;
@@ -66,7 +67,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     };
     let chain = OperatorChain::new(root, builder.outputs);
     let incremental = plan.graph.options.checkpoints_incremental;
-    let snapshots = Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies);
+    let snapshots =
+        Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);
     Ok(Subtask {
         id: plan.id,
         input,
@@ -80,6 +82,10 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         phase: Phase::Reading,
         rows_in: 0,
     })
+}
+
+fn cut_short(error: &tokio::task::JoinError) -> Error {
+    Error::internal("reading the snapshot was cut short").with_detail(error.to_string())
 }
 
 /// The channels that were handed in, in the plan's order.
@@ -224,7 +230,7 @@ impl<'a> Builder<'a> {
     /// The node of an operator that keeps state by key, with that state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
-        let (first, mut stored) = (make().map_err(|error| named(&operator.name, error))?, self.stored(operator));
+        let (first, mut stored) = (make().map_err(|error| named(&operator.name, error))?, self.stored(operator).await?);
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
             None => node(first),
             Some(space) => {
@@ -245,11 +251,16 @@ impl<'a> Builder<'a> {
     }
 
     /// What the snapshot has of an operator, if the job starts from one that has some.
-    fn stored(&self, operator: &Operator) -> Option<StoredState> {
-        let (restore, uid) = self.plan.restore.as_ref().zip(operator.uid.clone())?;
+    async fn stored(&self, operator: &Operator) -> Result<Option<StoredState>> {
+        let Some((restore, uid)) = self.plan.restore.as_ref().zip(operator.uid.clone()) else { return Ok(None) };
         let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == uid).cloned().collect();
-        let (directory, range) = (restore.directory.clone(), self.plan.key_range);
-        (!parts.is_empty()).then_some(StoredState { directory, uid, parts, range })
+        if parts.is_empty() {
+            return Ok(None);
+        }
+        let (directory, roots) = (restore.directory.clone(), Arc::clone(&self.plan.roots));
+        let checking = tokio::task::spawn_blocking(move || check_roots(&directory, &roots).map(|()| directory));
+        let directory = checking.await.unwrap_or_else(|error| Err(cut_short(&error)))?;
+        Ok(Some(StoredState { directory, uid, parts, range: self.plan.key_range }))
     }
 
     /// Gives an operator its state back. A thread beside the slot's reads while it is taken in here, a few batches ahead at most:
@@ -275,9 +286,7 @@ impl<'a> Builder<'a> {
             // The other subtasks of the slot go on meanwhile.
             tokio::task::yield_now().await;
         }
-        let read = reading.await.unwrap_or_else(|error| {
-            Err(Error::internal("reading the snapshot was cut short").with_detail(error.to_string()))
-        });
+        let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));
         read.map_err(|error| named(&operator.name, error))?;
         node.restored(horizon, watermark)?;
         info!(

@@ -55,6 +55,7 @@ pub(super) struct Snapshots {
     files: Handle,
     grants: Arc<SnapshotGrants>,
     copies: Arc<LocalCopies>,
+    roots: Arc<[String]>,
     events: mpsc::Sender<SubtaskEvent>,
     incremental: bool,
     lineage: Lineage,
@@ -81,12 +82,17 @@ impl Snapshots {
     ) -> Self {
         let (lineage, running, aborts) = (Lineage::default(), FuturesUnordered::new(), Vec::new());
         let copies = LocalCopies::none();
-        Self { subtask, files, grants, copies, events, incremental, lineage, running, aborts }
+        Self { subtask, files, grants, copies, roots: Arc::default(), events, incremental, lineage, running, aborts }
     }
 
     /// The files of checkpoints are kept on this machine as well.
     pub(super) fn with_copies(self, copies: Arc<LocalCopies>) -> Self {
         Self { copies, ..self }
+    }
+
+    /// Directories that are named as below these roots must lie there.
+    pub(super) fn within(self, roots: Arc<[String]>) -> Self {
+        Self { roots, ..self }
     }
 
     /// What the state is compared with that is frozen next, for this barrier.
@@ -141,7 +147,7 @@ impl Snapshots {
             SnapshotKind::Checkpoint => Arc::clone(&self.copies),
             SnapshotKind::Savepoint => LocalCopies::none(),
         };
-        let draft = Draft::new(self.files.clone(), barrier, copies, writer);
+        let draft = Draft::new(self.files.clone(), barrier, copies, Arc::clone(&self.roots), writer);
         let incremental = self.incremental && barrier.kind == SnapshotKind::Checkpoint;
         let base = incremental.then(|| self.lineage.base());
         let part = Part { subtask: self.subtask.clone(), barrier: barrier.clone(), timings, base };
@@ -317,6 +323,7 @@ struct Draft {
     snapshot: SnapshotId,
     directory: String,
     copies: Arc<LocalCopies>,
+    roots: Arc<[String]>,
     /// Held until nothing is written or deleted any more.
     writer: Arc<Writer>,
     written: Arc<Mutex<Written>>,
@@ -330,9 +337,15 @@ struct Written {
 }
 
 impl Draft {
-    fn new(files: Handle, barrier: &Barrier, copies: Arc<LocalCopies>, writer: Arc<Writer>) -> Self {
+    fn new(
+        files: Handle,
+        barrier: &Barrier,
+        copies: Arc<LocalCopies>,
+        roots: Arc<[String]>,
+        writer: Arc<Writer>,
+    ) -> Self {
         let Barrier { id, snapshot, directory, .. } = barrier.clone();
-        Self { files, barrier: id, snapshot, directory, copies, writer, written: Arc::default() }
+        Self { files, barrier: id, snapshot, directory, copies, roots, writer, written: Arc::default() }
     }
 
     /// Runs `write` on the files thread, as long as it is wanted.
@@ -340,9 +353,10 @@ impl Draft {
         &self,
         write: impl FnOnce(&dyn SnapshotStore, &dyn Fn() -> bool) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (directory, written) = (self.directory.clone(), Arc::clone(&self.written));
+        let (directory, roots, written) = (self.directory.clone(), Arc::clone(&self.roots), Arc::clone(&self.written));
         let (writer, copies, barrier) = (Arc::clone(&self.writer), Arc::clone(&self.copies), self.barrier);
         let writing = self.files.spawn_blocking(move || {
+            weir_state::store::check_roots(&directory, &roots)?;
             let store = Budgeted::new(copies.keeping(&directory, barrier, open_store(&directory)?), writer);
             let files = write(&store, &|| !lock(&written).given_up)?;
             let mut written = lock(&written);
