@@ -139,7 +139,7 @@ pub async fn run(
         let (node, book) = join_group(&rpc, &config)?;
         gate.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
-        let planner = Planner::new(node.clone());
+        let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?);
         let server = tokio::spawn(rpc::serve(rpc, gate.clone(), leader, planner.clone(), members, shutdown.clone()));
         let founders = book.founders.clone();
         tokio::spawn(founders.clone().follow(node.status()));

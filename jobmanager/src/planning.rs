@@ -14,7 +14,7 @@ use weir_proto::pb::client::v1 as pb;
 use weir_replication::Node;
 use weir_sql::{Joins, LEGACY_TYPES, PlanContext, Planned};
 use weir_store_client::StoreClient;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
@@ -41,13 +41,15 @@ pub(crate) struct Planner {
     turns: Turns,
     /// It knows what is declared for all scripts.
     node: Node<Machine>,
+    /// It says how large streams are.
+    store: StoreClient,
     /// What was planned to see what it is, and is about to be submitted, by its request.
     ahead: Arc<Mutex<BTreeMap<String, Planned>>>,
 }
 
 impl Planner {
-    pub(crate) fn new(node: Node<Machine>) -> Self {
-        Self { turns: Turns::new(), node, ahead: Arc::default() }
+    pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
+        Self { turns: Turns::new(), node, store, ahead: Arc::default() }
     }
 
     /// The log that it knows.
@@ -65,12 +67,14 @@ impl Planner {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner).remove(request_id)
     }
 
-    /// Plans a script with the options of a request.
-    pub(crate) async fn plan(&self, request: &pb::SubmitRequest) -> Result<Planned> {
+    /// Plans a script with the options of a request; a second time if the sizes of tables have a say.
+    pub(crate) async fn plan(&self, request: &pb::SubmitRequest, reach: &Reach) -> Result<Planned> {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
-        self.plan_with(request, Joins::Anew).await
+        let planned = self.plan_with(request, Joins::Anew, TableRows::new()).await?;
+        let sizes = reach.sizes(&self.store, &planned.weighed).await;
+        if sizes.is_empty() { Ok(planned) } else { self.plan_with(request, Joins::Anew, sizes).await }
     }
 
     /// The plan of a request's script that a snapshot fits best, of which that of a new job is one.
@@ -84,12 +88,12 @@ impl Planner {
         let plan = |joins: Joins, has_legacy_types: bool| {
             let mut request = request.clone();
             request.options.extend(has_legacy_types.then(|| (LEGACY_TYPES.to_owned(), "true".to_owned())));
-            async move { self.plan_with(&request, joins).await }
+            async move { self.plan_with(&request, joins, held.manifest.table_rows.clone()).await }
         };
         fit::fitted(held, anew, has_chosen_types, plan).await
     }
 
-    async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins) -> Result<Planned> {
+    async fn plan_with(&self, request: &pb::SubmitRequest, joins: Joins, sizes: TableRows) -> Result<Planned> {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
@@ -103,6 +107,7 @@ impl Planner {
             session: request.session.clone().map(TryInto::try_into).transpose()?,
             client: Some(request.client.clone()).filter(|client| !client.is_empty()),
             joins,
+            sizes,
         };
         let mut planned = self.turns.run(&request.owner, move || weir_sql::plan(&sql, &context)).await?;
         if let Some(graph) = planned.graph.as_mut().filter(|_| planned.is_query) {
@@ -250,7 +255,7 @@ fn judged(
 
 /// The job that a script asks for, under a new id.
 async fn script(planner: &Planner, request: &pb::SubmitRequest, reach: &Reach) -> Result<(JobId, Planned, JobGraph)> {
-    let mut planned = planner.plan(request).await?;
+    let mut planned = planner.plan(request, reach).await?;
     let mut graph = planned.graph.take().filter(|_| !planned.is_explain).ok_or_else(|| {
         Error::new(Code::InvalidSql, "the script has nothing to run")
             .with_hint("A job is made from the INSERT INTO statements of a script; EXPLAIN only shows plans.")

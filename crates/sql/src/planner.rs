@@ -4,6 +4,7 @@ mod declare;
 mod inherited;
 mod sorted;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, Ident, Query, Spanned};
 use sqlparser::tokenizer::Location;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
-use weir_types::graph::{JobGraph, JobOptions, Operator, SinkSpec, SortColumn};
+use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, Operator, SinkSpec, SortColumn, TableRows};
 use weir_types::ids::Parallelism;
 use weir_types::restore::ClaimMode;
 use weir_types::{Error, Result};
@@ -50,6 +51,8 @@ pub struct PlanContext {
     pub client: Option<String>,
     /// How joins are planned.
     pub joins: Joins,
+    /// About how many rows tables have, of those that an earlier plan has [`weighed`](Planned::weighed).
+    pub sizes: TableRows,
 }
 
 /// What a script asks for.
@@ -79,6 +82,8 @@ pub struct Planned {
     pub is_query: bool,
     /// How the rows of the query are sorted, as far as they show it: they do not come so.
     pub order: Vec<SortColumn>,
+    /// Tables whose sizes might lead to another order of joins.
+    pub weighed: BTreeMap<String, ConnectorSpec>,
     /// Of a statement at the prompt: what the session has said by now.
     pub session: Session,
     /// Of a statement at the prompt: what is to be declared for all scripts.
@@ -184,6 +189,8 @@ struct Planner<'a> {
     built_upon: BTreeSet<String>,
     /// See [`Planned::order`].
     order: Vec<SortColumn>,
+    /// See [`Planned::weighed`].
+    weighed: RefCell<BTreeMap<String, ConnectorSpec>>,
 }
 
 impl<'a> Planner<'a> {
@@ -202,6 +209,7 @@ impl<'a> Planner<'a> {
             hidden: Catalog::default(),
             built_upon: BTreeSet::new(),
             order: Vec::new(),
+            weighed: RefCell::default(),
         })
     }
 
@@ -435,8 +443,14 @@ impl<'a> Planner<'a> {
 
     fn job(&self, writes: &[Write]) -> Result<Job> {
         let written: Vec<&Arc<Rel>> = writes.iter().map(|write| &write.rel).collect();
-        let mut optimizer = Optimizer::new(&self.catalog, &self.context.joins, !self.settings.keeps_order, &written);
+        let mut optimizer = Optimizer::new(
+            &self.catalog,
+            (&self.context.joins, &self.context.sizes),
+            !self.settings.keeps_order,
+            &written,
+        );
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
+        self.weighed.borrow_mut().extend(optimizer.weighed());
         let mut lowering = Lowering::new(&self.catalog, self.time_zone());
         for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
@@ -446,6 +460,7 @@ impl<'a> Planner<'a> {
         let name = self.settings.name.clone().or_else(|| self.context.job_name.clone());
         let name = name.unwrap_or_else(|| format!("insert-into {}", tables.join(", ")));
         let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..self.settings.options.clone() };
+        options.set_table_rows(&self.context.sizes);
         let (mut nodes, by_order) = lowering.finish(self.settings.as_they_come)?;
         let read =
             nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
@@ -509,6 +524,7 @@ impl<'a> Planner<'a> {
             keeps_joins,
             is_query,
             order: self.order,
+            weighed: self.weighed.take(),
             session,
             changes,
         })

@@ -249,6 +249,27 @@ fn views_that_are_joined_with_themselves_are_planned_once() {
 }
 
 #[test]
+fn sizes_that_sources_tell_decide_between_joins_by_keys() {
+    let declared = |name| {
+        format!(
+            "CREATE TABLE {name} (id INT, next INT, PRIMARY KEY (id) NOT ENFORCED) WITH ('connector' = 'stream-store', 'stream' = 's/{name}');"
+        )
+    };
+    let tables = ["a", "b", "c"].map(declared).concat();
+    let weighed = |query: &str| plan(&format!("{tables}{query}"), &PlanContext::default()).unwrap().weighed;
+    assert_eq!(weighed("SELECT a.id FROM a, b WHERE a.next = b.id;").len(), 0);
+    let query = "SELECT a.id FROM a, b, c WHERE a.next = b.id AND b.next = c.id;";
+    let first = |rows: [u64; 3]| {
+        let sizes = weighed(query).into_keys().zip(rows).collect();
+        let explain =
+            plan(&format!("{tables}{query}"), &PlanContext { sizes, ..PlanContext::default() }).unwrap().explain;
+        explain.split_once("Join order:\n").unwrap().1.split([']', ':']).nth(1).unwrap().trim().to_owned()
+    };
+    assert_eq!(first([1_000_000, 1_000, 1_000]), "(b) with (c)");
+    assert_eq!(first([10, 1_000_000, 1_000]), "(a) with (b)");
+}
+
+#[test]
 fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
     let chosen = |rest: &str, option: &str, query: &str| {
         let table = format!(

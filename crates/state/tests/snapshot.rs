@@ -119,6 +119,7 @@ fn manifest(operators: Vec<OperatorSnapshot>, nonce: &str) -> Manifest {
         parallelism: Parallelism::new(2).unwrap(),
         graph_hash: "00".to_owned(),
         query: Some("INSERT …".to_owned()),
+        table_rows: Default::default(),
         operators,
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a job is held against this before anything that it names is opened or asked about, so that no error tells what is there.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use weir_coordination::metadata::State;
 use weir_coordination::restore::Restoring;
 use weir_store_client::StoreClient;
 use weir_types::access::Role;
-use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
+use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, TableRows};
 use weir_types::ids::GroupName;
 use weir_types::quota::or_default;
 use weir_types::restore::ClaimMode;
@@ -72,6 +73,17 @@ impl Reach {
             return Ok(());
         }
         blocking(move || with_paths.iter().try_for_each(bounds::check)).await
+    }
+
+    /// About how many rows tables have, of those that may be read: the order of joins would tell of others.
+    pub(crate) async fn sizes(&self, store: &StoreClient, tables: &BTreeMap<String, ConnectorSpec>) -> TableRows {
+        let may_be_read = |(_, table): &(&String, &ConnectorSpec)| match stream(table) {
+            Ok(Some(stream)) => self.caller.rights.is_admin() || self.check_stream(&stream).is_ok(),
+            Ok(None) => self.is_bounded().is_ok(),
+            Err(_) => false,
+        };
+        let tables: Vec<_> = tables.iter().filter(may_be_read).collect();
+        weir_connector_control::sizes(store, &tables, &self.bounds).await
     }
 
     /// Reader groups that a job names lie where their streams do.

@@ -78,7 +78,8 @@ impl Client for Service {
     async fn explain(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::ExplainReply>, Status> {
         let (visit, mut request) = visited(request)?;
         self.gate.admit(&visit, &mut request).await.map_err(status)?;
-        let planned = self.planner.plan(&request).await.map_err(status)?;
+        let reach = self.gate.reach(&visit, &request.namespace);
+        let planned = self.planner.plan(&request, &reach).await.map_err(status)?;
         Ok(Response::new(pb::ExplainReply {
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),

@@ -81,7 +81,7 @@ impl Statements {
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
         }
-        let mut planned = self.planner.plan(&submission).await?;
+        let mut planned = self.planner.plan(&submission, &self.gate.reach(&visit, &submission.namespace)).await?;
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
             let (namespace, owner) = (submission.namespace.clone(), submission.owner.clone());

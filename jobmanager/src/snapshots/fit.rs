@@ -22,7 +22,7 @@ const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new j
 type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 
 /// The first that fits best of the plan of a new job and of those that earlier jobs had, as far as the user leaves that open.
-/// `plan` plans the script with such joins, and if it is told to with [`LEGACY_TYPES`].
+/// `plan` plans the script with such joins and the snapshot's sizes of tables, and if it is told to with [`LEGACY_TYPES`].
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     held: &Held,
     anew: (Planned, JobGraph),
@@ -38,8 +38,11 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     let joins = [Joins::Anew, Joins::Like(uids.clone()), Joins::AsWritten];
     let joins = &joins[..if anew.0.keeps_joins { joins.len() } else { 1 }];
     let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
+    let has_same_sizes = anew.1.options.table_rows() == held.manifest.table_rows;
+    let tried = usize::from(has_same_sizes || !anew.0.keeps_joins);
     let (mut least, mut best) = (misfit(&anew.1), anew);
-    let earlier: Vec<_> = types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(1).collect();
+    let earlier: Vec<_> =
+        types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(tried).collect();
     for (joins, has_legacy_types) in earlier {
         if least.is_none() {
             break;
@@ -51,7 +54,9 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
             let kept_types = format!(
                 "the job keeps the narrower decimals that its snapshot has, as with SET '{LEGACY_TYPES}' = 'true'"
             );
-            planned.warnings.extend((*joins != Joins::Anew).then(|| KEPT_JOINS.to_owned()));
+            planned.warnings.extend(
+                (*joins != Joins::Anew || !(has_same_sizes || has_legacy_types)).then(|| KEPT_JOINS.to_owned()),
+            );
             planned.warnings.extend(has_legacy_types.then_some(kept_types));
             (least, best) = (misfit, (planned, graph));
         }

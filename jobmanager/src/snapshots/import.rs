@@ -206,6 +206,7 @@ mod tests {
             parallelism: Parallelism::ONE,
             graph_hash: "0123456789abcdef".to_owned(),
             query: None,
+            table_rows: Default::default(),
             operators: vec![OperatorSnapshot { uid: "aa".to_owned(), ..OperatorSnapshot::default() }],
         }
     }

@@ -38,7 +38,7 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 
 /// A snapshot as its files describe it.
 pub(crate) struct Held {
-    manifest: Manifest,
+    pub(crate) manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
 }
 

@@ -49,6 +49,7 @@ pub(crate) fn manifest(cluster: ClusterId, job: &JobRecord, entry: &SnapshotEntr
         parallelism: entry.parallelism,
         graph_hash: graph_hash(&job.graph),
         query: Some(job.sql.clone()),
+        table_rows: job.graph.options.table_rows(),
         operators: contents.operators,
     }
 }

@@ -24,7 +24,7 @@ use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
 use weir_types::connector::ConnectorKind;
 use weir_types::deployment::SplitAssignment;
-use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
+use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec, TableRows};
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
@@ -39,6 +39,12 @@ const CONNECTORS: &[(ConnectorKind, &dyn Control)] = &[
     (kinds::stream_store::KIND, &stream_store::Streams),
 ];
 
+/// How long planning waits for the sizes of tables.
+const SIZES_WITHIN: Duration = Duration::from_secs(2);
+
+/// A table that grows says nothing of its size before it has so many rows: its job is often there before they are.
+const TELLING_ROWS: u64 = 1000;
+
 /// What the JobManager does for a connector. It is asked about its own tables only; `store` is the cluster's stream store.
 #[async_trait]
 pub trait Control: Send + Sync {
@@ -47,6 +53,11 @@ pub trait Control: Send + Sync {
     async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
         let kind = source.spec.connector.kind;
         Err(Error::new(Code::Unsupported, format!("connector {kind} is not a source")))
+    }
+
+    /// About how many rows a table has now; none: nobody can say.
+    async fn rows(&self, _store: &StoreClient, _table: &ConnectorSpec) -> Option<u64> {
+        None
     }
 
     /// How often the leader looks for splits that have come to a table while a job reads it; none: never. Such a table has no end.
@@ -294,6 +305,22 @@ pub fn of(kind: ConnectorKind) -> Option<&'static dyn Control> {
 /// All there are.
 pub fn all() -> impl Iterator<Item = &'static dyn Control> {
     CONNECTORS.iter().map(|(_, control)| *control)
+}
+
+/// About how many rows tables have, of those that say so soon and lie within the bounds. Whatever is wrong with one is found where it is
+/// to be read.
+pub async fn sizes(store: &StoreClient, tables: &[(&String, &ConnectorSpec)], bounds: &bounds::Bounds) -> TableRows {
+    let mut sizes = TableRows::new();
+    let measured = async {
+        for (name, table) in tables {
+            let Some(control) = of(table.kind) else { continue };
+            let mut bounded = ConnectorSpec::clone(table);
+            bounds.impose(&mut bounded);
+            sizes.extend(control.rows(store, &bounded).await.map(|rows| (String::clone(name), rows)));
+        }
+    };
+    let _in_time = tokio::time::timeout(SIZES_WITHIN, measured).await;
+    sizes
 }
 
 /// How often new splits of a table are looked for while a job reads it; none: never.

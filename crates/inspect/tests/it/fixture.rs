@@ -79,6 +79,7 @@ pub(crate) fn write(directory: &Path, id: &str, state: &State, subtasks: u32, re
         parallelism,
         graph_hash: "00ff".to_owned(),
         query: None,
+        table_rows: Default::default(),
         operators,
     };
     publish_manifest(&store, &manifest).unwrap();

@@ -1,13 +1,13 @@
 //! What is known of a relation's rows before there are any. Filters are relied on; keys and sizes decide about costs alone, as
 //! nobody enforces a PRIMARY KEY.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
-use weir_types::graph::{JoinKind, RankFunction};
+use weir_types::graph::{ConnectorSpec, JoinKind, RankFunction, TableRows};
 
 use super::conditions::{following, is_exact, is_movable, subject};
 use crate::relations::simplify::conjuncts;
@@ -74,17 +74,35 @@ pub(super) fn uncast(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// What has been found out, by relation; each is kept, as it is known by its address.
-#[derive(Default)]
-pub(super) struct Facts(HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>);
+/// What has been found out.
+pub(super) struct Facts<'a> {
+    /// By relation; each is kept, as it is known by its address.
+    known: HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>,
+    /// See [`crate::PlanContext::sizes`].
+    sizes: &'a TableRows,
+    /// Tables whose size was asked for in vain.
+    pub(super) unmeasured: BTreeMap<String, ConnectorSpec>,
+}
 
-impl Facts {
+impl<'a> Facts<'a> {
+    pub(super) fn new(sizes: &'a TableRows) -> Self {
+        Self { known: HashMap::new(), sizes, unmeasured: BTreeMap::new() }
+    }
+
+    fn size(&mut self, name: &str, table: &ConnectorSpec) -> Option<u64> {
+        let found = self.sizes.get(name).copied();
+        if found.is_none() {
+            self.unmeasured.entry(name.to_owned()).or_insert_with(|| table.clone());
+        }
+        found
+    }
+
     pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<Known> {
-        if let Some((_, known)) = self.0.get(&Arc::as_ptr(rel)) {
+        if let Some((_, known)) = self.known.get(&Arc::as_ptr(rel)) {
             return Rc::clone(known);
         }
         let known = Rc::new(self.found_out(rel));
-        self.0.insert(Arc::as_ptr(rel), (Arc::clone(rel), Rc::clone(&known)));
+        self.known.insert(Arc::as_ptr(rel), (Arc::clone(rel), Rc::clone(&known)));
         known
     }
 
@@ -95,6 +113,8 @@ impl Facts {
                 let rows = table.kind().rows_max(&table.connector);
                 let key = table.primary_key.iter().copied().filter(|_| rows != Some(1)).collect();
                 let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
+                // What was measured may change: no key follows from it.
+                let rows = rows.or_else(|| self.size(&table.name, &table.connector));
                 let (rows, changes) = (rows.map(|rows| rows as f64), !table.connector.brings().is_inserts());
                 Known { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
             }

@@ -10,11 +10,12 @@ mod joins;
 mod order;
 mod quantified;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
 use weir_types::Result;
+use weir_types::graph::{ConnectorSpec, TableRows};
 use weir_types::ids::OperatorUid;
 
 use crate::relations::Rel;
@@ -45,7 +46,9 @@ pub(crate) struct Optimizer<'a> {
     joins: &'a Joins,
     /// Whether joins may leave the order of the script.
     reorders: bool,
-    facts: Facts,
+    facts: Facts<'a>,
+    /// Whether an order of joins was chosen.
+    has_chosen: bool,
     /// Relations with several readers: a filter of one is none of the others'.
     shared: HashSet<*const Rel>,
     /// What has become of relations; each is kept, as it is known by its address.
@@ -55,7 +58,12 @@ pub(crate) struct Optimizer<'a> {
 }
 
 impl<'a> Optimizer<'a> {
-    pub(crate) fn new(catalog: &'a Catalog, joins: &'a Joins, reorders: bool, written: &[&Arc<Rel>]) -> Self {
+    pub(crate) fn new(
+        catalog: &'a Catalog,
+        (joins, sizes): (&'a Joins, &'a TableRows),
+        reorders: bool,
+        written: &[&Arc<Rel>],
+    ) -> Self {
         let (mut seen, mut shared, mut waiting) = (HashSet::new(), HashSet::new(), written.to_vec());
         while let Some(rel) = waiting.pop() {
             match seen.insert(Arc::as_ptr(rel)) {
@@ -67,7 +75,8 @@ impl<'a> Optimizer<'a> {
             catalog,
             joins,
             reorders,
-            facts: Facts::default(),
+            facts: Facts::new(sizes),
+            has_chosen: false,
             shared,
             done: HashMap::new(),
             staying: HashMap::new(),
@@ -80,6 +89,11 @@ impl<'a> Optimizer<'a> {
             Joins::AsWritten => Ok(Arc::clone(rel)),
             Joins::Anew | Joins::Like(_) => self.passing(rel, Vec::new()),
         }
+    }
+
+    /// The tables whose sizes would have had a say.
+    pub(crate) fn weighed(self) -> BTreeMap<String, ConnectorSpec> {
+        if self.has_chosen { self.facts.unmeasured } else { BTreeMap::new() }
     }
 
     /// The same, of the rows that pass these filters.

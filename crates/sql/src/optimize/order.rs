@@ -70,6 +70,7 @@ impl Optimizer<'_> {
         if region.relations.len() < 3 {
             return None;
         }
+        self.has_chosen = true;
         let filters: Vec<Expr> =
             filters.iter().map(|said| substitute(said, &mut |at| region.exprs[at].clone())).collect();
         region.conditions = region.conditions.iter().chain(&filters).flat_map(factored).collect();

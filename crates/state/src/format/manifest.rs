@@ -9,6 +9,7 @@ use std::io::BufReader;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use weir_types::graph::TableRows;
 use weir_types::ids::{BarrierId, ClusterId, JobId, Nonce, OperatorUid, Parallelism, SnapshotId};
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, StateFile};
 use weir_types::time::Millis;
@@ -56,6 +57,9 @@ pub struct Manifest {
     /// The job's script, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub query: Option<String>,
+    /// The sizes of tables by which the order of its joins was chosen.
+    #[serde(default, skip_serializing_if = "TableRows::is_empty")]
+    pub table_rows: TableRows,
     /// What every subtask contributed, for each operator that has state, positions or prepared output.
     pub operators: Vec<OperatorSnapshot>,
 }

@@ -34,7 +34,7 @@ pub use calc::{CalcSpec, ScalarExpr};
 pub use chain::Chain;
 pub use each::{LookupJoinSpec, UnnestSpec};
 pub use join::{JoinInput, JoinKind, JoinSpec, TimeBounds};
-pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, join_side};
+pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, TableRows, join_side};
 pub use over::{Frame, OverMode, OverSpec};
 pub use pattern::{PatternCondition, PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf};
 pub use phases::Phases;

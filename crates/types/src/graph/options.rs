@@ -80,6 +80,26 @@ pub struct JobOptions {
     pub other: BTreeMap<String, String>,
 }
 
+/// About how many rows tables had when a job was planned, by their names.
+pub type TableRows = BTreeMap<String, u64>;
+
+/// What the keys begin with under which a job keeps them.
+const TABLE_ROWS: &str = "$rows.";
+
+impl JobOptions {
+    /// The sizes that have had a say in the order of the job's joins. Its snapshots keep them, so that the same plan can be made again.
+    pub fn table_rows(&self) -> TableRows {
+        let size =
+            |(key, rows): (&String, &String)| Some((key.strip_prefix(TABLE_ROWS)?.to_owned(), rows.parse().ok()?));
+        self.other.iter().filter_map(size).collect()
+    }
+
+    /// Notes them.
+    pub fn set_table_rows(&mut self, sizes: &TableRows) {
+        self.other.extend(sizes.iter().map(|(table, rows)| (format!("{TABLE_ROWS}{table}"), rows.to_string())));
+    }
+}
+
 impl Default for JobOptions {
     fn default() -> Self {
         Self {

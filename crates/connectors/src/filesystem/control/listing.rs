@@ -57,9 +57,33 @@ pub fn visible_files_within(bounds: &Bounds, root: &Path, max: u64) -> io::Resul
     Ok(found)
 }
 
+/// How large those files are together.
+///
+/// # Errors
+/// Whatever the operating system says.
+pub(super) fn bytes(bounds: &Bounds, root: &Path, max: u64) -> io::Result<u64> {
+    let files = visible_files_within(bounds, root, max)?;
+    let found = std::fs::metadata(root)?;
+    if found.is_file() {
+        return Ok(found.len());
+    }
+    files.iter().map(|file| Ok(std::fs::metadata(root.join(file))?.len())).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_are_measured_within_their_roots_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, text) in [("a", "12"), ("b", "345"), (".hidden", "6")] {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        assert_eq!(bytes(&Bounds::default(), dir.path(), 9).unwrap(), 5);
+        assert_eq!(bytes(&Bounds::default(), &dir.path().join("b"), 9).unwrap(), 3);
+        assert!(bytes(&Bounds::new([dir.path().join("other")]), dir.path(), 9).is_err());
+    }
 
     #[test]
     fn what_is_missing_is_an_error_only_if_somebody_names_it() {

@@ -26,10 +26,13 @@ use weir_types::{Code, Error, Result};
 
 use self::parts::file_family;
 use crate::bounds::Bounds;
-use crate::{Control, Found, NewSource, Reads, blocking};
+use crate::{Control, Found, NewSource, Reads, TELLING_ROWS, blocking};
 
 /// How long it may take to look for new files.
 const LOOK_WITHIN: Duration = Duration::from_secs(60);
+
+/// What a row is guessed to take in a file. Wider ones count as several, and cost as much.
+const ROW_BYTES: u64 = 100;
 
 /// See the module's documentation.
 pub(crate) struct Files;
@@ -39,6 +42,13 @@ impl Control for Files {
     async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
         let (connector, table) = (source.spec.connector.clone(), source.spec.table.clone());
         blocking(move || list(&connector, &table)).await.map(Into::into)
+    }
+
+    async fn rows(&self, _store: &StoreClient, table: &ConnectorSpec) -> Option<u64> {
+        let (root, bounds) = (PathBuf::from(path(table).ok()?), Bounds::of(table));
+        let bytes = looks::look(root.clone(), LOOK_WITHIN, move || Ok(listing::bytes(&bounds, &root, SPLITS_MAX).ok()));
+        let rows = bytes.await.ok()??.div_ceil(ROW_BYTES);
+        Some(rows).filter(|rows| monitor_interval(table).is_none() || *rows >= TELLING_ROWS)
     }
 
     fn discovery_interval(&self, table: &ConnectorSpec) -> Option<Duration> {

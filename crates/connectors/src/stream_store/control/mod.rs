@@ -10,16 +10,18 @@ mod splits;
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use weir_connector_kinds::stream_store::stream;
 use weir_coordination::metadata::{JobRecord, ReaderGroup, SnapshotEntry, SourceRecord};
 use weir_coordination::restore::Extent;
 use weir_store_client::StoreClient;
+use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, OperatorUid, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SourcePositions;
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
-use crate::{Assignment, Catalogue, Control, Found, JobSources, Loss, NewSource, Reads};
+use crate::{Assignment, Catalogue, Control, Found, JobSources, Loss, NewSource, Reads, TELLING_ROWS};
 
 /// See the module's documentation.
 pub(crate) struct Streams;
@@ -28,6 +30,12 @@ pub(crate) struct Streams;
 impl Control for Streams {
     async fn splits(&self, store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
         splits::find(store, source).await
+    }
+
+    async fn rows(&self, store: &StoreClient, table: &ConnectorSpec) -> Option<u64> {
+        let partitions = store.describe_stream(&stream(table).ok()?).await.ok()?.partitions;
+        let rows = partitions.iter().map(|partition| partition.end.0.saturating_sub(partition.head.0)).sum();
+        Some(rows).filter(|rows| *rows >= TELLING_ROWS)
     }
 
     async fn extents(

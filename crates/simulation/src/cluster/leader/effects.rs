@@ -378,6 +378,7 @@ fn manifest(record: &JobRecord, entry: &SnapshotEntry, contents: Contents) -> Ma
         parallelism: entry.parallelism,
         graph_hash: String::new(),
         query: None,
+        table_rows: Default::default(),
         operators: contents.operators,
     }
 }
