@@ -250,7 +250,7 @@ impl Lines {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 read => read?,
             };
-            let end = read.iter().position(|byte| *byte == b'\n');
+            let end = memchr::memchr(b'\n', read);
             let length = end.map_or(read.len(), |end| end + 1);
             // A file without any ends of lines must not fill the memory.
             let room = MAX_BLOCK_BYTES.saturating_sub(self.partial.len());
@@ -285,7 +285,7 @@ pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
 /// where lines may be any bytes, its name must say so too.
 fn open_reader(file: Option<&PathBuf>, is_raw: bool) -> Result<(Box<dyn BufRead + Send>, String)> {
     let Some(path) = file.filter(|path| *path != Path::new(STANDARD_INPUT)) else {
-        return Ok((Box::new(BufReader::new(io::stdin())), "standard input".to_owned()));
+        return Ok((Box::new(BufReader::with_capacity(1 << 16, io::stdin())), "standard input".to_owned()));
     };
     let name = path.display().to_string();
     let mut opened = BufReader::with_capacity(1 << 16, open_file(path)?);
