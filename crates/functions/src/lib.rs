@@ -9,6 +9,7 @@ pub mod definition;
 pub mod failure;
 pub mod pattern;
 pub mod registry;
+pub mod scan;
 pub mod time;
 pub mod types;
 

@@ -137,9 +137,14 @@ impl Local {
 
     /// As a count of a unit, finer digits dropped; none if it does not fit.
     pub fn to_unit(self, unit: TimeUnit) -> Option<i64> {
-        let per_second = per_second(unit);
-        let fraction = i64::from(self.nanos) / (1_000_000_000 / per_second);
-        self.seconds.checked_mul(per_second)?.checked_add(fraction)
+        // By constants, which take no division.
+        let fraction = match unit {
+            TimeUnit::Second => self.nanos / 1_000_000_000,
+            TimeUnit::Millisecond => self.nanos / 1_000_000,
+            TimeUnit::Microsecond => self.nanos / 1_000,
+            TimeUnit::Nanosecond => self.nanos,
+        };
+        self.seconds.checked_mul(per_second(unit))?.checked_add(fraction.into())
     }
 
     /// From date and time of day; none if there is no such date or time.

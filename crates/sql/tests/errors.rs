@@ -336,7 +336,7 @@ CREATE TABLE u (a INT);
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'format' = 'json');
     INVALID_SQL: line 3, column 29: connector 'filesystem' needs the option 'path' (source: a file or directory; sink: a directory)
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'orc');
-    INVALID_ARGUMENT: line 3, column 84: option 'format' does not take the value 'orc' (It takes one of 'json', 'csv', 'raw', 'avro', 'avro-confluent', 'protobuf', 'debezium-json', 'debezium-avro-confluent', 'canal-json', 'maxwell-json', 'ogg-json'.)
+    INVALID_ARGUMENT: line 3, column 84: option 'format' does not take the value 'orc' (It takes one of 'json', 'csv', 'raw', 'avro', 'avro-confluent', 'protobuf', 'debezium-json', 'debezium-avro-confluent', 'canal-json', 'maxwell-json', 'ogg-json', 'parquet'.)
 CREATE TABLE u (a INT) WITH ('connector' = 'nexmark', 'event.num' = '5');
     INVALID_SQL: line 3, column 55: connector 'nexmark' has no option 'event.num'
     hint: Did you mean 'events.num'?

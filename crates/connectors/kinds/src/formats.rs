@@ -235,6 +235,28 @@ pub static AVRO_FILES: Format = Format::new(
     ],
 );
 
+/// Files of columns.
+pub static PARQUET: Format = Format::new(
+    "parquet",
+    &[
+        OptionSpec::optional(
+            "parquet.compression",
+            OptionKind::Choice(&["UNCOMPRESSED", "SNAPPY", "GZIP", "ZSTD", "LZ4_RAW"]),
+            "sink: how pages are packed; all are read; default SNAPPY",
+        ),
+        OptionSpec::optional("parquet.utc-timezone", OptionKind::Boolean, PARQUET_TIMES),
+        OptionSpec::optional("parquet.write.int64.timestamp", OptionKind::Boolean, PARQUET_TIMES),
+        OptionSpec::optional(
+            "parquet.timestamp.time.unit",
+            OptionKind::Choice(&["millis", "micros", "nanos"]),
+            PARQUET_TIMES,
+        ),
+    ],
+);
+
+const PARQUET_TIMES: &str =
+    "taken for Flink's sake: timestamps are written as INT64 of their own unit, and no time zone shifts them";
+
 /// Options of records whose schemas are in a registry.
 macro_rules! registry_options {
     ($format:literal) => {
@@ -345,11 +367,11 @@ pub(crate) const UPSERTS: OptionSpec = OptionSpec::optional(
      changes that are read, what the row was before does not count; default append",
 );
 
-/// All of them.
+/// All of them that have records.
 pub const ALL: &[&Format] =
     &[&JSON, &CSV, &RAW, &AVRO, &AVRO_CONFLUENT, &PROTOBUF, &DEBEZIUM, &DEBEZIUM_AVRO, &CANAL, &MAXWELL, &OGG];
 
-/// Their names.
+/// Their names, and that of the one which only files have.
 pub(crate) const NAMES: &[&str] = &[
     "json",
     "csv",
@@ -362,6 +384,7 @@ pub(crate) const NAMES: &[&str] = &[
     "canal-json",
     "maxwell-json",
     "ogg-json",
+    "parquet",
 ];
 
 /// The format of this name.
@@ -378,10 +401,10 @@ mod tests {
 
     #[test]
     fn every_format_is_known_by_its_name_and_has_its_options_on_the_page() {
-        assert_eq!(ALL.iter().map(|format| format.name).collect::<Vec<_>>(), NAMES);
+        assert_eq!(ALL.iter().chain([&&PARQUET]).map(|format| format.name).collect::<Vec<_>>(), NAMES);
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/formats.md");
         let page = fs::read_to_string(page).unwrap();
-        for format in ALL.iter().chain([&&AVRO_FILES]) {
+        for format in ALL.iter().chain([&&AVRO_FILES, &&PARQUET]) {
             assert!(page.contains(&format!("`{}`", format.name)), "{}", format.name);
             for option in format.options {
                 let name = option.key.trim_start_matches(format.name).trim_matches(['.', '#']);

@@ -1,10 +1,9 @@
 //! Files whose records are no lines: containers of Avro, whose positions are bytes, and records that each come behind their length, as Protobuf
-//! has them, whose positions count records.
+//! has them, whose positions count records. Reading ends when a chunk is not taken.
 
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use tokio::sync::mpsc;
 use weir_types::{Code, Error, Result};
 
 use super::input;
@@ -17,7 +16,7 @@ pub(super) fn read_blocks(
     path: &Path,
     (from, end): (u64, Option<u64>),
     records_max: usize,
-    chunks: &mpsc::Sender<Result<Chunk>>,
+    take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
     let mut blocks = Blocks::open(input::file(path)?)?;
     blocks.go_to(from)?;
@@ -34,25 +33,20 @@ pub(super) fn read_blocks(
         records += block.records;
         if chunk.bytes.len() >= CHUNK_BYTES || records >= records_max as u64 {
             records = 0;
-            if chunks.blocking_send(Ok(std::mem::take(&mut chunk))).is_err() {
+            if !take(std::mem::take(&mut chunk)) {
                 return Ok(());
             }
         }
     }
     if !chunk.records.is_empty() {
         // Nobody listens if the subtask was cancelled meanwhile.
-        let _ = chunks.blocking_send(Ok(chunk));
+        take(chunk);
     }
     Ok(())
 }
 
 /// Reads records that come behind their lengths, but for the first `skip` ones.
-pub(super) fn read_delimited(
-    path: &Path,
-    skip: u64,
-    records_max: usize,
-    chunks: &mpsc::Sender<Result<Chunk>>,
-) -> Result<()> {
+pub(super) fn read_delimited(path: &Path, skip: u64, records_max: usize, take: impl Fn(Chunk) -> bool) -> Result<()> {
     let mut input = BufReader::with_capacity(256 << 10, input::unpacked(path)?);
     let (mut chunk, mut number) = (Chunk::default(), 0_u64);
     let failed = |number: u64, error: &io::Error| match error.kind() {
@@ -75,10 +69,7 @@ pub(super) fn read_delimited(
             chunk.bytes.truncate(start);
         }
         let is_full = chunk.bytes.len() >= CHUNK_BYTES || chunk.records.len() >= records_max;
-        if (is_full || !read)
-            && !chunk.records.is_empty()
-            && chunks.blocking_send(Ok(std::mem::take(&mut chunk))).is_err()
-        {
+        if (is_full || !read) && !chunk.records.is_empty() && !take(std::mem::take(&mut chunk)) {
             return Ok(());
         }
         if !read {

@@ -50,8 +50,13 @@ pub(super) fn unpacked(path: &Path) -> Result<Input> {
         [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90] => Box::new(MultiBzDecoder::new(input)),
         signature => match packed(signature) {
             Some(kind) => {
+                let hint = if kind == "Parquet" {
+                    "Set 'format' = 'parquet'."
+                } else {
+                    "Unpack it, or pack it with gzip or bzip2."
+                };
                 return Err(Error::new(Code::Unsupported, format!("file {} is packed as {kind}", path.display()))
-                    .with_hint("Unpack it, or pack it with gzip or bzip2."));
+                    .with_hint(hint));
             }
             None => input,
         },

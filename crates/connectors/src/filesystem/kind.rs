@@ -10,7 +10,8 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
 use crate::formats::{
-    AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, NAMES, OGG, PROTOBUF, RAW, UPSERTS,
+    AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, NAMES, OGG, PARQUET, PROTOBUF, RAW,
+    UPSERTS,
 };
 
 /// Files in a directory.
@@ -47,6 +48,7 @@ static FILES: Descriptor = Descriptor {
         &CANAL,
         &MAXWELL,
         &OGG,
+        &PARQUET,
     ],
     upsert_formats: &[DEBEZIUM_JSON],
     partitions: Partitions::Folders,

@@ -5,6 +5,7 @@
 
 use std::io::Read;
 
+use weir_functions::scan;
 use weir_types::{Code, Error, Result};
 
 use crate::format::RECORD_BYTES_MAX;
@@ -72,6 +73,10 @@ enum State {
 /// Reads records from bytes.
 pub(super) struct RecordReader<R> {
     input: R,
+    /// So much of it is read at a time.
+    read_bytes: usize,
+    /// It is told when the lines before it have been counted.
+    failure: Option<std::io::Error>,
     framing: Framing,
     /// Read, not cut yet: `buffer[start..]`, of which `buffer[..seen]` was looked at.
     buffer: Vec<u8>,
@@ -96,6 +101,8 @@ impl<R: Read> RecordReader<R> {
     pub(super) fn new(input: R, framing: Framing, skip: u64) -> Self {
         Self {
             input,
+            read_bytes: READ_BYTES,
+            failure: None,
             framing,
             buffer: Vec::new(),
             start: 0,
@@ -224,25 +231,24 @@ impl<R: Read> RecordReader<R> {
 
     /// Where the record of CSV ends that begins at `start`, and is seen up to `seen`.
     fn csv_end(&mut self, marks: Marks) -> Option<usize> {
-        let unseen = &self.buffer[self.seen..];
-        if self.seen == self.start
-            && let Some(end) = memchr::memchr2(b'\n', b'\r', unseen)
-        {
-            let has = |mark: Option<u8>| mark.is_some_and(|mark| memchr::memchr(mark, &unseen[..end]).is_some());
-            // Most lines have nothing that could hold a line break.
-            if !has(marks.quote) && !has(marks.escape) {
-                return Some(self.seen + end);
+        let (quote, escape) = (marks.quote.unwrap_or(b'\n'), marks.escape.unwrap_or(b'\n'));
+        let mut at = self.seen;
+        loop {
+            // Between the bytes that could hold a line break, or are one, only the last one counts: whether it ends a field.
+            if matches!(self.state, State::FieldStart | State::Plain | State::Quoted | State::Comment) {
+                let next = scan::find(&self.buffer, at, [b'\n', b'\r', quote, escape]).unwrap_or(self.buffer.len());
+                if next > at {
+                    (self.state, at) = (self.state.after(self.buffer[next - 1], marks), next);
+                }
             }
+            let byte = *self.buffer.get(at)?;
+            self.state = self.state.after(byte, marks);
+            if matches!(byte, b'\n' | b'\r') && self.state == State::LineStart {
+                return Some(at);
+            }
+            self.seen_line += u64::from(byte == b'\n');
+            at += 1;
         }
-        let (state, line) = (&mut self.state, &mut self.seen_line);
-        let end = unseen.iter().position(|byte| {
-            *state = state.after(*byte, marks);
-            let is_break = matches!(byte, b'\n' | b'\r');
-            let ends = is_break && *state == State::LineStart;
-            *line += u64::from(*byte == b'\n' && !ends);
-            ends
-        });
-        end.map(|end| self.seen + end)
     }
 
     fn fill(&mut self) -> Result<()> {
@@ -255,16 +261,16 @@ impl<R: Read> RecordReader<R> {
             .with_detail(format!("It has more than {RECORD_BYTES_MAX} bytes."))
             .with_hint("Look for a missing line break, or in CSV a missing quote."));
         }
-        self.buffer.resize(length + READ_BYTES, 0);
-        let read = loop {
-            match self.input.read(&mut self.buffer[length..]) {
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                result => break result,
-            }
+        // Into memory as it is: setting it to zero first would cost a fifth of reading JSON.
+        let read = match self.failure.take() {
+            Some(error) => Err(error),
+            None => self.input.by_ref().take(self.read_bytes as u64).read_to_end(&mut self.buffer),
         };
-        let read = read.map_err(|error| Error::io(format!("cannot read on at line {}", self.seen_line), &error));
-        self.buffer.truncate(length + *read.as_ref().unwrap_or(&0));
-        self.ended = read? == 0;
+        match read {
+            Ok(read) => self.ended = read == 0,
+            Err(error) if self.buffer.len() > length => self.failure = Some(error),
+            Err(error) => return Err(Error::io(format!("cannot read on at line {}", self.seen_line), &error)),
+        }
         Ok(())
     }
 }
@@ -298,27 +304,11 @@ mod tests {
 
     const LINES: Framing = Framing::Lines { has_empty: false };
 
-    /// Gives bytes in pieces of the given lengths, over and over.
-    struct Pieces<'a> {
-        bytes: &'a [u8],
-        lengths: std::iter::Cycle<std::vec::IntoIter<usize>>,
-    }
-
-    impl Read for Pieces<'_> {
-        fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
-            let length = self.lengths.next().unwrap().min(out.len()).min(self.bytes.len());
-            let (now, later) = self.bytes.split_at(length);
-            out[..length].copy_from_slice(now);
-            self.bytes = later;
-            Ok(length)
-        }
-    }
-
     fn read(text: &str, framing: Framing, skip: u64, lengths: Vec<usize>, records_max: usize) -> Vec<(u64, String)> {
-        let pieces = Pieces { bytes: text.as_bytes(), lengths: lengths.into_iter().cycle() };
-        let mut reader = RecordReader::new(pieces, framing, skip);
-        let mut found = Vec::new();
-        while let Some(chunk) = reader.next_chunk(records_max).unwrap() {
+        let (mut reader, mut found) = (RecordReader::new(text.as_bytes(), framing, skip), Vec::new());
+        for length in lengths.into_iter().cycle() {
+            reader.read_bytes = length;
+            let Some(chunk) = reader.next_chunk(records_max).unwrap() else { break };
             assert!(chunk.len() <= records_max);
             for (index, record) in chunk.records().enumerate() {
                 found.push((chunk.line(index), String::from_utf8(record.to_vec()).unwrap()));

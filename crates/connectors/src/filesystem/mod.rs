@@ -91,6 +91,7 @@ fn extension(spec: &ConnectorSpec) -> &str {
         name if name.ends_with("json") => "json",
         "avro" => "avro",
         "csv" => "csv",
+        "parquet" => "parquet",
         _ => "bin",
     }
 }

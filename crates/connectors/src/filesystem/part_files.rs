@@ -22,6 +22,7 @@ use weir_types::{Code, Error, Result};
 
 use super::partitions::Partition;
 use crate::format::avro::container::Waiting;
+use crate::format::parquet::write::Writer;
 use crate::format::{Framing, Records, push_delimited};
 use crate::writer::BlockingOutput;
 
@@ -29,6 +30,8 @@ const ROLL_BYTES: u64 = 128 << 20;
 const ROLL_INTERVAL_MS: u64 = 30 * 60_000;
 /// Files that are open at a time; beyond it the one that was written to longest ago is closed.
 const OPEN_MAX: usize = 64;
+/// What the row groups of all open files may take; beyond it the largest one ends.
+const ROW_GROUPS_BYTES: usize = 64 << 20;
 
 /// What a sink hands over.
 pub(super) enum Piece {
@@ -77,6 +80,40 @@ struct Open {
     written: u64,
     /// For a block that is not full yet.
     waiting: Waiting,
+    /// Of a file of Parquet.
+    columns: Option<Writer>,
+}
+
+impl Open {
+    fn append(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.bytes += bytes.len() as u64;
+        self.file.write_all(bytes)
+    }
+
+    /// Appends records as they lie in a file; what belongs to a block or a row group that is not full yet waits.
+    fn add(&mut self, framing: &Framing, records: &Records) -> std::io::Result<()> {
+        let mut bytes = Vec::new();
+        match (framing, &mut self.columns) {
+            (_, Some(columns)) => bytes = columns.add(&records.batches)?,
+            (Framing::Delimited, _) => records.iter().for_each(|record| push_delimited(record, &mut bytes)),
+            (Framing::Container(container), _) => container.add(records.iter(), &mut self.waiting, &mut bytes)?,
+            _ => return self.append(&records.bytes),
+        }
+        self.append(&bytes)
+    }
+
+    /// Appends what has waited, and what a file ends with.
+    fn end(&mut self, framing: &Framing) -> std::io::Result<()> {
+        let mut bytes = self.columns.take().map_or(Ok(Vec::new()), Writer::close)?;
+        if let Framing::Container(container) = framing {
+            container.close(&mut self.waiting, &mut bytes)?;
+        }
+        self.append(&bytes)
+    }
+
+    fn row_group_bytes(&self) -> usize {
+        self.columns.as_ref().map_or(0, Writer::memory)
+    }
 }
 
 impl PartFiles {
@@ -147,28 +184,34 @@ impl PartFiles {
         }
         let name = self.next.clone();
         let file = create_in(&directory, || begin(&name.in_progress()));
-        let begun = file.and_then(|mut file| {
-            if let Framing::Container(container) = &self.framing {
-                file.write_all(&container.header())?;
-            }
-            Ok(file)
+        let begun = file.and_then(|mut file| match &self.framing {
+            Framing::Container(container) => file.write_all(&container.header()).map(|()| (file, None)),
+            Framing::RowGroups(files) => Ok((file, Some(files.begin()?))),
+            Framing::Lines | Framing::Delimited => Ok((file, None)),
         });
-        let file = begun.map_err(|error| self.failed("begin a part file", &error))?;
+        let (file, columns) = begun.map_err(|error| self.failed("begin a part file", &error))?;
         self.next.number += 1;
         let (since, written, waiting) = (Instant::now(), self.writes, Waiting::default());
-        Ok(Open { file, name, directory, bytes: 0, since, written, waiting })
+        Ok(Open { file, name, directory, bytes: 0, since, written, waiting, columns })
     }
 
     /// Makes a partition's file durable; nothing more is written to it.
     fn close(&mut self, path: &str) -> Result<()> {
-        if let Some(Open { mut file, name, directory, mut waiting, .. }) = self.open.remove(path) {
-            if let Framing::Container(container) = &self.framing {
-                let mut block = Vec::new();
-                let closed = container.close(&mut waiting, &mut block).and_then(|()| file.write_all(&block));
-                closed.map_err(|error| self.failed("write a part file", &error))?;
-            }
-            file.sync_all().map_err(|error| self.failed("sync a part file", &error))?;
-            self.closed.push((directory, name));
+        if let Some(mut open) = self.open.remove(path) {
+            open.end(&self.framing).map_err(|error| self.failed("write a part file", &error))?;
+            open.file.sync_all().map_err(|error| self.failed("sync a part file", &error))?;
+            self.closed.push((open.directory, open.name));
+        }
+        Ok(())
+    }
+
+    fn bound_row_groups(&mut self) -> std::io::Result<()> {
+        if self.open.values().map(Open::row_group_bytes).sum::<usize>() > ROW_GROUPS_BYTES
+            && let Some(open) = self.open.values_mut().max_by_key(|open| open.row_group_bytes())
+            && let Some(columns) = &mut open.columns
+        {
+            let bytes = columns.end_row_group()?;
+            open.append(&bytes)?;
         }
         Ok(())
     }
@@ -186,17 +229,6 @@ impl PartFiles {
         create_in(&root, || File::create(&path)).map_err(|error| self.failed("note the time", &error))?;
         self.sync(&root)
     }
-}
-
-/// Records as they lie in a file; what belongs to a block that is not full yet waits.
-fn framed(framing: &Framing, records: Records, waiting: &mut Waiting) -> std::io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    match framing {
-        Framing::Lines => return Ok(records.bytes),
-        Framing::Delimited => records.iter().for_each(|record| push_delimited(record, &mut bytes)),
-        Framing::Container(container) => container.add(records.iter(), waiting, &mut bytes)?,
-    }
-    Ok(bytes)
 }
 
 impl BlockingOutput for PartFiles {
@@ -223,14 +255,10 @@ impl BlockingOutput for PartFiles {
             self.open.insert(partition.path.clone(), open);
         }
         let Some(open) = self.open.get_mut(&partition.path) else { return Ok(()) };
-        let framed = framed(&self.framing, records, &mut open.waiting);
-        let written = framed.and_then(|bytes| {
-            open.bytes += bytes.len() as u64;
-            open.file.write_all(&bytes)
-        });
+        let written = open.add(&self.framing, &records);
         open.written = self.writes;
         let is_full = open.bytes >= self.roll_bytes || open.since.elapsed() >= self.roll_interval;
-        written.map_err(|error| self.failed("write a part file", &error))?;
+        written.and_then(|()| self.bound_row_groups()).map_err(|error| self.failed("write a part file", &error))?;
         if is_full { self.close(&partition.path) } else { Ok(()) }
     }
 

@@ -94,7 +94,7 @@ impl Sink for FilesystemSink {
             self.encoder.encode(&rows, &mut texts[place].1)?;
         }
         for (partition, records) in texts {
-            let bytes = records.bytes.len();
+            let bytes = records.size();
             let due_ms = partition.due_ms.map(|due_ms| if by_clock { now_ms().saturating_add(due_ms) } else { due_ms });
             self.writer.write(Piece::Records { partition, due_ms, records }, bytes)?;
         }

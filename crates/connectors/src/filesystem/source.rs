@@ -8,6 +8,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -22,8 +24,8 @@ use super::metadata::Metadata;
 use super::{Reading, binary, input};
 use crate::format::csv_fields::Marks;
 use crate::format::layout::Layout;
-use crate::format::rows::Decoder;
-use crate::format::{self, csv};
+use crate::format::rows::{Decoded, Decoder};
+use crate::format::{self, csv, parquet};
 use crate::thread;
 
 /// Chunks that wait to be decoded.
@@ -34,9 +36,9 @@ pub(super) struct FilesystemSource {
     table: String,
     root: PathBuf,
     bounds: Bounds,
-    reading: Reading,
+    /// How files are cut into records, and how these are decoded; none: they are of Parquet, and their thread makes rows.
+    records: Option<(Reading, Decoder)>,
     metadata: Metadata,
-    decoder: Decoder,
     layout: Layout,
     batch_rows: usize,
     /// Files may still come.
@@ -74,9 +76,15 @@ impl SplitFile {
 struct Open {
     split: usize,
     path: PathBuf,
-    chunks: mpsc::Receiver<Result<Chunk>>,
+    chunks: mpsc::Receiver<Result<Read>>,
     /// Read, and not decoded yet.
-    chunk: Option<Chunk>,
+    chunk: Option<Read>,
+}
+
+/// What a file's thread hands over.
+enum Read {
+    Records(Chunk),
+    Rows(RecordBatch),
 }
 
 impl FilesystemSource {
@@ -84,16 +92,22 @@ impl FilesystemSource {
         let SourceContext { spec, splits, batch_rows, io, .. } = context;
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
         let files = splits.iter().map(SplitFile::new).collect::<Result<Vec<_>>>()?;
+        let records = match format::name(&spec.connector) {
+            "parquet" => None,
+            _ => Some((
+                Reading::new(&spec.connector, layout.physical.fields().len())?,
+                format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?,
+            )),
+        };
         Ok(Self {
             root: PathBuf::from(kind::path(&spec.connector)?),
             bounds: Bounds::of(&spec.connector),
             metadata: Metadata::new(&spec)?,
-            decoder: format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?,
+            records,
             news: files.iter().enumerate().map(|(split, file)| file.news(split)).collect(),
             files,
             is_monitored: kind::monitor_interval(&spec.connector).is_some(),
             table: spec.table,
-            reading: Reading::new(&spec.connector, layout.physical.fields().len())?,
             layout,
             batch_rows: batch_rows.max(1),
             current: None,
@@ -113,18 +127,21 @@ impl FilesystemSource {
             return Ok(Open { split, path, chunks, chunk: None });
         }
         let (theirs, position, end, records_max) = (path.clone(), file.position, file.end, self.batch_rows);
-        let reading = self.reading;
+        let (reading, columns) =
+            (self.records.as_ref().map(|(reading, _)| *reading), Arc::clone(&self.layout.physical));
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
         let (table, root) = (self.table.clone(), self.root.clone());
         thread::spawn("file", move || {
+            let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
             let read = match reading {
-                Reading::Texts(framing, header) => {
+                Some(Reading::Texts(framing, header)) => {
                     let header = header.map(|marks| (marks, names));
-                    read_file(&theirs, (framing, header), position, records_max, &sender)
+                    read_file(&theirs, (framing, header), position, records_max, take)
                 }
-                Reading::Blocks => binary::read_blocks(&theirs, (position, end), records_max, &sender),
-                Reading::Delimited => binary::read_delimited(&theirs, position, records_max, &sender),
+                Some(Reading::Blocks) => binary::read_blocks(&theirs, (position, end), records_max, take),
+                Some(Reading::Delimited) => binary::read_delimited(&theirs, position, records_max, take),
+                None => read_parquet(&theirs, columns, position, records_max, &sender),
             };
             let read = match read {
                 Err(missing) if may_be_gone && missing.code == Code::NotFound => {
@@ -140,28 +157,38 @@ impl FilesystemSource {
         Ok(Open { split, path, chunks, chunk: None })
     }
 
-    fn rows(&mut self, split: usize, path: &Path, chunk: &Chunk) -> Result<SourceEvent> {
+    fn rows(&mut self, split: usize, path: &Path, read: Read) -> Result<SourceEvent> {
+        let position = self.files[split].position;
+        let (next_offset, rows, ops) = match read {
+            Read::Rows(rows) => (position + rows.num_rows() as u64, rows, None),
+            Read::Records(chunk) => {
+                let Decoded { rows, ops, .. } = self.decode(path, &chunk)?;
+                (chunk.next.unwrap_or(position + chunk.len() as u64), rows, ops)
+            }
+        };
+        let (count, relative) = (rows.num_rows(), &self.files[split].relative);
+        let rows = self.layout.assemble(&rows, |key, _| self.metadata.column(key, (path, relative), count))?;
+        self.files[split].position = next_offset;
+        Ok(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms: None })
+    }
+
+    fn decode(&mut self, path: &Path, chunk: &Chunk) -> Result<Decoded> {
+        let Some((reading, decoder)) = &mut self.records else { return Err(Error::internal("Parquet has no records")) };
         let records: Vec<&[u8]> = chunk.records().collect();
-        let reading = self.reading;
-        let place = |index: usize| match (reading, chunk.line(index)) {
+        let place = |index: usize| match (*reading, chunk.line(index)) {
             (Reading::Texts(..), line) => format!("{}:{line}", path.display()),
             (Reading::Delimited, number) => format!("record {number} of {}", path.display()),
             (Reading::Blocks, 0) => format!("the schema of {}", path.display()),
             (Reading::Blocks, at) => format!("the block at byte {at} of {}", path.display()),
         };
-        let decoded = self.decoder.decode(&records, place)?;
+        let decoded = decoder.decode(&records, place)?;
         decoded.count_losses(&self.table);
         if decoded.skipped > 0 {
             self.skipped += decoded.skipped as u64;
             let (skipped, total) = (decoded.skipped, self.skipped);
             warn!(table = %self.table, file = %path.display(), skipped, total, "malformed records skipped");
         }
-        let count = decoded.rows.num_rows();
-        let relative = &self.files[split].relative;
-        let rows = self.layout.assemble(&decoded.rows, |key, _| self.metadata.column(key, (path, relative), count))?;
-        let file = &mut self.files[split];
-        file.position = chunk.next.unwrap_or(file.position + records.len() as u64);
-        Ok(SourceEvent::Rows { split, rows, ops: decoded.ops, next_offset: file.position, event_time_max_ms: None })
+        Ok(decoded)
     }
 }
 
@@ -185,11 +212,11 @@ impl Source for FilesystemSource {
             if open.chunk.is_none() {
                 open.chunk = open.chunks.recv().await.transpose()?;
             }
-            if let Some(chunk) = &open.chunk {
-                self.decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
+            if let (Some(Read::Records(chunk)), Some((_, decoder))) = (&open.chunk, &mut self.records) {
+                decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
             }
             match open.chunk.take() {
-                Some(chunk) => return self.rows(split, &path, &chunk),
+                Some(chunk) => return self.rows(split, &path, chunk),
                 None => {
                     info!(table = %self.table, file = %path.display(), records = self.files[split].position, "file read");
                     self.current = None;
@@ -239,12 +266,9 @@ fn read_file(
     (framing, header): (Framing, Option<(Marks, Vec<String>)>),
     skip: u64,
     records_max: usize,
-    chunks: &mpsc::Sender<Result<Chunk>>,
+    take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
-    let in_file = |mut error: Error| {
-        error.message = format!("{}: {}", path.display(), error.message);
-        error
-    };
+    let in_file = |error| in_file(path, error);
     let input = input::open(path)?;
     let mut reader = RecordReader::new(input, framing, 0);
     if let Some((marks, columns)) = header
@@ -254,9 +278,31 @@ fn read_file(
     }
     reader.pass(skip);
     while let Some(chunk) = reader.next_chunk(records_max).map_err(in_file)? {
-        if chunks.blocking_send(Ok(chunk)).is_err() {
+        if !take(chunk) {
             return Ok(());
         }
     }
     Ok(())
+}
+
+/// The same for a file of Parquet.
+fn read_parquet(
+    path: &Path,
+    columns: SchemaRef,
+    skip: u64,
+    rows_max: usize,
+    sender: &mpsc::Sender<Result<Read>>,
+) -> Result<()> {
+    let in_file = |error| in_file(path, error);
+    let mut reader = parquet::read::Reader::open(input::file(path)?, columns, skip, rows_max).map_err(in_file)?;
+    while let Some(rows) = reader.next().map_err(in_file)? {
+        if sender.blocking_send(Ok(Read::Rows(rows))).is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn in_file(path: &Path, error: Error) -> Error {
+    Error { message: format!("{}: {}", path.display(), error.message), ..error }
 }

@@ -12,7 +12,7 @@ use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, DataType, FieldRef, Fields, TimeUnit};
 use weir_functions::types;
 
-use super::json_text::Cursor;
+use super::json_text::{Cursor, Expected};
 use super::{Flaw, scalars, times};
 
 /// With more columns, names are looked up in a table.
@@ -136,12 +136,16 @@ impl Column {
     }
 
     /// Appends what a text says; false if that is no value of the column's type.
+    #[inline(always)]
     pub(super) fn push_text(&mut self, text: &str) -> bool {
+        let Values::Texts(bytes, ends) = &mut self.values else { return self.push_parsed(text) };
+        bytes.extend_from_slice(text.as_bytes());
+        end(bytes.len(), ends);
+        self.valid_if(true)
+    }
+
+    fn push_parsed(&mut self, text: &str) -> bool {
         let fits = match (&mut self.values, self.field.data_type()) {
-            (Values::Texts(bytes, ends), _) => {
-                bytes.extend_from_slice(text.as_bytes());
-                end(bytes.len(), ends)
-            }
             (Values::Integers(values, count), _) => push(values, count.of_text(text)),
             (Values::Floats(values), of) => push(values, scalars::float(text, *of == DataType::Float32)),
             (Values::Booleans(values), _) => scalars::boolean(text).map(|value| values.append(value)).is_some(),
@@ -160,6 +164,7 @@ impl Column {
 
     /// Appends the number that comes next if the column has integers and it is a plain one of few digits; false, and nothing is passed over,
     /// if it has to be looked at more closely.
+    #[inline(always)]
     pub(super) fn push_small_integer(&mut self, cursor: &mut Cursor<'_>) -> bool {
         let Values::Integers(values, Count::Ones(greatest)) = &mut self.values else { return false };
         let mut ahead = *cursor;
@@ -193,6 +198,7 @@ impl Column {
     }
 
     /// Notes a value that was appended, if there is one.
+    #[inline(always)]
     pub(super) fn valid_if(&mut self, fits: bool) -> bool {
         if fits {
             self.nulls.append_non_null();
@@ -363,7 +369,8 @@ fn end(at: usize, ends: &mut Vec<i32>) -> bool {
 
 /// The values, with room for as many again in their place.
 fn renew<T>(values: &mut Vec<T>) -> Vec<T> {
-    let room = Vec::with_capacity(values.len());
+    // A little more: one that is outgrown would be copied into twice the memory.
+    let room = Vec::with_capacity(values.len() + values.len() / 16);
     std::mem::replace(values, room)
 }
 
@@ -388,7 +395,7 @@ pub(super) struct Columns {
     places: HashMap<String, usize>,
     /// How the members of the last object were written, from the end of the value before to the colon: the next one is probably written
     /// alike, and then its names need no reading.
-    members: Vec<(String, Member)>,
+    members: Vec<(Expected, Member)>,
 }
 
 /// What a member of an object is.
@@ -411,6 +418,7 @@ impl Columns {
     ///
     /// # Errors
     /// If something else than a member comes next.
+    #[inline(always)]
     pub(super) fn member(
         &mut self,
         before: usize,
@@ -423,17 +431,33 @@ impl Columns {
             return Ok(Some(*member));
         }
         let start = *cursor;
+        if cursor.peek() == Some(b'}') {
+            cursor.pass();
+            return Ok(None);
+        }
+        self.other_member(before, start, cursor, unescaped)
+    }
+
+    /// The same where it is not written as in the last object, from `start` on.
+    fn other_member<'a>(
+        &mut self,
+        before: usize,
+        start: Cursor<'a>,
+        cursor: &mut Cursor<'a>,
+        unescaped: &mut String,
+    ) -> Result<Option<Member>, Flaw> {
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
         let written = cursor.since(start);
         if written.len() > MEMBER_BYTES_MAX || before >= MEMBERS_MAX {
             self.members.truncate(before);
-        } else if let Some(seen) = self.members.get_mut(before) {
-            seen.0.clear();
-            seen.0.push_str(written);
-            seen.1 = member;
         } else {
-            self.members.push((written.to_owned(), member));
+            if self.members.len() <= before {
+                self.members.push((Expected::default(), member));
+            }
+            let place = before.min(self.members.len() - 1);
+            self.members[place].0.set(written);
+            self.members[place].1 = member;
         }
         Ok(Some(member))
     }

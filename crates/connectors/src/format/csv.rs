@@ -152,6 +152,7 @@ impl Read for Lines {
 }
 
 /// Whether a field stands for NULL. Only texts can be empty, or have blanks around them that count.
+#[inline(always)]
 fn is_null(column: &Column, written: &str, text: &str, null: Option<&str>) -> bool {
     if column.is_text() {
         return null.is_some_and(|null| null == text || null == written);

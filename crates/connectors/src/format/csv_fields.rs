@@ -1,5 +1,7 @@
 //! Cuts a record of CSV into its fields.
 
+use weir_functions::scan;
+
 use super::Flaw;
 
 /// What sets fields apart, as a table's options say.
@@ -25,20 +27,35 @@ impl Marks {
         unescaped: &mut String,
         mut take: impl FnMut(&str, &str) -> Result<(), Flaw>,
     ) -> Result<(), Flaw> {
-        let is_special = |byte: Option<u8>| byte.is_some_and(|byte| memchr::memchr(byte, record.as_bytes()).is_some());
-        if !is_special(self.quote) && !is_special(self.escape) {
-            return record.split(char::from(self.delimiter)).try_for_each(|field| take(field, field));
-        }
-        let mut rest = Some(record);
-        while let Some(field) = rest {
-            let (written, behind) = match self.quote.map(char::from) {
-                Some(quote) if field.starts_with(quote) => self.quoted(field, unescaped)?,
-                _ => self.plain(field, unescaped),
+        let (bytes, mut start) = (record.as_bytes(), 0);
+        let escape = self.escape.unwrap_or(self.delimiter);
+        loop {
+            // Most fields say what is written, or what stands between their quotes.
+            let is_quoted = self.quote.is_some() && bytes.get(start).copied() == self.quote;
+            let simple = match self.quote.filter(|_| is_quoted) {
+                Some(quote) => scan::find(bytes, start + 1, [quote, self.escape.unwrap_or(quote)])
+                    .filter(|end| bytes[*end] == quote)
+                    .map(|end| (end + 1, &record[start + 1..end])),
+                None => {
+                    let end = scan::find(bytes, start, [self.delimiter, escape]).unwrap_or(bytes.len());
+                    Some((end, &record[start..end]))
+                }
             };
-            take(written, unescaped)?;
-            rest = behind;
+            let (written, text, next) = match simple {
+                Some((end, text)) if bytes.get(end).is_none_or(|next| *next == self.delimiter) => {
+                    (&record[start..end], text, (end < bytes.len()).then_some(end + 1))
+                }
+                _ => {
+                    let field = &record[start..];
+                    let (written, behind) =
+                        if is_quoted { self.quoted(field, unescaped)? } else { self.plain(field, unescaped) };
+                    (written, unescaped.as_str(), behind.map(|behind| record.len() - behind.len()))
+                }
+            };
+            take(written, text)?;
+            let Some(next) = next else { return Ok(()) };
+            start = next;
         }
-        Ok(())
     }
 
     /// The field that a text begins with, in quotes, and what follows its delimiter.

@@ -105,6 +105,9 @@ impl Read for Events {
         if text.is_empty() || text == "null" {
             return Ok(());
         }
+        if matches!(self.dialect, Dialect::Debezium) && self.usual(text, rows) {
+            return Ok(());
+        }
         match self.dialect {
             Dialect::Debezium => match self.event(text, rows)? {
                 Some(event) => self.change(&event, rows),
@@ -125,6 +128,60 @@ impl Read for Events {
 }
 
 impl Events {
+    /// Reads an event in one pass, if it is as nearly all are: its rows come before it says what it does to them, and nothing is wrong with it.
+    /// Otherwise nothing is appended.
+    fn usual(&mut self, text: &str, rows: &mut Rows) -> bool {
+        if self.has_schema || self.deleted.is_some() {
+            return false;
+        }
+        let is_usual = self.in_one_pass(text, rows).is_some();
+        if !is_usual {
+            rows.start_over();
+        }
+        is_usual
+    }
+
+    fn in_one_pass(&mut self, text: &str, rows: &mut Rows) -> Option<()> {
+        let (first, mut cursor, mut unescaped) = (rows.len(), Cursor::new(text), String::new());
+        let (mut has_before, mut has_after, mut op) = (None, None, None);
+        (cursor.peek() == Some(b'{')).then(|| cursor.pass())?;
+        while let Some(name) = cursor.name(&mut unescaped).ok()? {
+            let has_row = match name {
+                "before" if has_before.is_none() && has_after.is_none() => &mut has_before,
+                "after" if has_after.is_none() => &mut has_after,
+                "before" | "after" => return None,
+                _ => {
+                    let (is_op, value) = (name == "op", cursor.skip().ok()?);
+                    op = if is_op { Some(value) } else { op };
+                    continue;
+                }
+            };
+            if *has_row.insert(cursor.peek() == Some(b'{')) {
+                let at = rows.len();
+                self.objects.object(&mut rows.columns, at, &mut cursor, &mut rows.misfits).ok()?;
+                rows.end(RowOp::Insert).ok()?;
+            } else if cursor.skip().ok()? != "null" {
+                return None;
+            }
+        }
+        let ops: &[RowOp] =
+            match (op.filter(|_| cursor.peek().is_none())?, has_before == Some(true), has_after == Some(true)) {
+                ("\"c\"" | "\"r\"", false, true) => return Some(()),
+                ("\"u\"", true, true) => &[RowOp::UpdateBefore, RowOp::UpdateAfter],
+                ("\"d\"", true, false) => &[RowOp::Delete],
+                _ => return None,
+            };
+        (!self.may_be_key_alone(rows, first)).then(|| rows.declare(first, ops))
+    }
+
+    /// Whether a row has so many NULLs that it has to be looked at more closely.
+    fn may_be_key_alone(&self, rows: &Rows, at: usize) -> bool {
+        let is_key = |column: &&Column| self.keys.iter().any(|key| key == column.name());
+        let others = || rows.columns.all.iter().filter(|column| !is_key(column));
+        let may_be_key = usize::from(self.keys.is_empty());
+        others().filter(|column| !column.is_null(at)).nth(may_be_key).is_none() && others().count() > may_be_key
+    }
+
     /// Changes whose rows lie in `data`, and what was changed of them in `old`.
     fn with_data(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
         let [data, old, kind, database, table] =
@@ -235,14 +292,7 @@ impl Events {
     fn old_row(&mut self, version: &str, event: &Event<'_>, op: RowOp, rows: &mut Rows) -> Result<(), Flaw> {
         let at = rows.len();
         self.row(version, op, rows)?;
-        let is_key = |column: &&Column| self.keys.iter().any(|key| key == column.name());
-        let others = || rows.columns.all.iter().filter(|column| !is_key(column));
-        let may_be_key = usize::from(self.keys.is_empty());
-        if self.deleted.is_none()
-            && others().count() > may_be_key
-            && others().filter(|column| !column.is_null(at)).count() <= may_be_key
-            && self.is_key_alone(version, event.source)?
-        {
+        if self.deleted.is_none() && self.may_be_key_alone(rows, at) && self.is_key_alone(version, event.source)? {
             let what = format!("the row 'before' of a change '{}' has nothing but its key", event.op);
             return Err(Flaw::of(what).with_hint(WHOLE_ROWS));
         }

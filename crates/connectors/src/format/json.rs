@@ -62,13 +62,15 @@ pub(super) struct Objects {
 impl Read for Objects {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
         let text = text(record)?;
-        if !text.is_empty() && text.trim_ascii().is_empty() {
-            return Ok(());
-        }
-        if matches!(text.trim(), "[" | "{") {
-            return Err(Flaw::of("the object goes on in the next line").with_hint(
-                "Write each object in a line of its own, for example with `jq -c`, or `jq -c '.[]'` for an array.",
-            ));
+        if !text.starts_with("{\"") {
+            if !text.is_empty() && text.trim_ascii().is_empty() {
+                return Ok(());
+            }
+            if matches!(text.trim(), "[" | "{") {
+                return Err(Flaw::of("the object goes on in the next line").with_hint(
+                    "Write each object in a line of its own, for example with `jq -c`, or `jq -c '.[]'` for an array.",
+                ));
+            }
         }
         let mut cursor = Cursor::new(text);
         match cursor.peek() {
@@ -87,7 +89,7 @@ impl Read for Objects {
 
 /// A record's text.
 pub(super) fn text(record: &[u8]) -> Result<&str, Flaw> {
-    std::str::from_utf8(record).map_err(|_| {
+    simdutf8::basic::from_utf8(record).map_err(|_| {
         Flaw::of("the text is not in UTF-8")
             .with_hint("Save the data in UTF-8, for example with `iconv -f WINDOWS-1252 -t UTF-8`.")
     })
@@ -132,6 +134,7 @@ impl Objects {
         columns.all.iter_mut().filter(|column| column.len() == at).try_for_each(Column::push_null)
     }
 
+    #[inline(always)]
     fn value(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
         match cursor.peek() {
             Some(b'-' | b'0'..=b'9') if column.push_small_integer(cursor) => Ok(()),
@@ -140,24 +143,25 @@ impl Objects {
                 if column.push_text(text) { Ok(()) } else { misfits.settle(column, text) }
             }
             Some(b'{' | b'[') => self.nested(column, cursor, misfits),
-            _ => {
-                let word = cursor.word()?;
-                let fits = match word {
-                    "null" => return column.push_null(),
-                    "true" | "false" => column.push_boolean(word == "true"),
-                    number => column.push_number(number),
-                };
-                if fits {
-                    return Ok(());
-                }
-                misfits
-                    .settle(column, word)
-                    .map_err(|flaw| if column.is_temporal() { flaw.with_hint(UNIT) } else { flaw })
-            }
+            _ => Self::word(column, cursor, misfits),
         }
     }
 
+    fn word(column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
+        let word = cursor.word()?;
+        let fits = match word {
+            "null" => return column.push_null(),
+            "true" | "false" => column.push_boolean(word == "true"),
+            number => column.push_number(number),
+        };
+        if fits {
+            return Ok(());
+        }
+        misfits.settle(column, word).map_err(|flaw| if column.is_temporal() { flaw.with_hint(UNIT) } else { flaw })
+    }
+
     /// An object or an array.
+    #[inline(never)]
     fn nested(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
         let (at, is_object) = (column.len(), cursor.peek() == Some(b'{'));
         let read = match &mut column.values {
@@ -250,6 +254,8 @@ fn check_complete(columns: &Columns, at: usize) -> Result<(), Flaw> {
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::AsArray;
+    use arrow::datatypes::Int64Type;
     use arrow_schema::{Field, Fields};
     use proptest::prelude::*;
     use weir_dataflow::element::RowOp;
@@ -292,6 +298,27 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn texts_and_integers_are_what_a_plain_parser_makes_of_them(
+            members in prop::collection::vec(
+                (prop::sample::select(vec!["b", "x", "a name of more than sixteen bytes"]), "\\PC{0,50}[\"\\\\\n]{0,2}"),
+                0..4,
+            ),
+            number in (any::<i64>(), 0..64).prop_map(|(bits, fewer)| bits >> fewer),
+            place in 0_usize..4,
+            blank in " ?",
+        ) {
+            let mut members: Vec<String> =
+                members.iter().map(|(name, text)| format!("\"{name}\":{blank}{}", serde_json::json!(text))).collect();
+            members.insert(place.min(members.len()), format!("\"a\":{blank}{number}"));
+            let record = format!("{{{}}}", members.join(&format!(",{blank}")));
+            let plain: serde_json::Value = serde_json::from_str(&record).unwrap();
+            let rows = read(&mut decoder(), &[&record, &record]).unwrap().rows;
+            let numbers: Vec<_> = rows.column(0).as_primitive::<Int64Type>().iter().collect();
+            prop_assert_eq!(numbers, [plain["a"].as_i64(); 2]);
+            prop_assert_eq!(rows.column(1).as_string::<i32>().iter().collect::<Vec<_>>(), [plain["b"].as_str(); 2]);
+        }
+
         /// How the records before were written is remembered, and must change nothing.
         #[test]
         fn a_record_is_read_alike_whatever_came_before(

@@ -4,12 +4,12 @@
 use std::io::Write as _;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, make_array};
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, StructArray, make_array};
 use arrow::compute::cast;
 use arrow::datatypes::{Int64Type, IntervalYearMonthType};
-use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder};
+use arrow::json::writer::{Encoder, EncoderFactory, EncoderOptions, LineDelimited, NullableEncoder, make_encoder};
 use arrow::json::{StructMode, WriterBuilder};
-use arrow_schema::{ArrowError, DataType, FieldRef, IntervalUnit, SchemaRef, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, FieldRef, IntervalUnit, SchemaRef, TimeUnit};
 use weir_functions::time::{Local, write_date, write_time};
 use weir_types::graph::ConnectorSpec;
 use weir_types::options::parse_boolean;
@@ -18,20 +18,19 @@ use weir_types::{Error, Result};
 use super::written::presentable;
 use super::{Encode, Records, check_types, json, setting};
 
-fn builder(times: Times, has_nulls: bool) -> WriterBuilder {
-    WriterBuilder::new().with_explicit_nulls(has_nulls).with_encoder_factory(Arc::new(times))
-}
+/// No more room is made for a row before it is written.
+const ROW_BYTES_EXPECTED: usize = 1024;
 
-/// Writes timestamps and intervals as Flink does.
+/// Writes timestamps and intervals as Flink does, and texts without looking at each character where none needs an escape.
 #[derive(Debug)]
-struct Times {
+struct Values {
     /// What stands between date and time.
     between: char,
     /// Zeros at the end of a fraction are left out so many at a time.
     digits: usize,
 }
 
-impl EncoderFactory for Times {
+impl EncoderFactory for Values {
     fn make_default_encoder<'a>(
         &self,
         _: &'a FieldRef,
@@ -39,7 +38,7 @@ impl EncoderFactory for Times {
         _: &'a EncoderOptions,
     ) -> Result<Option<NullableEncoder<'a>>, ArrowError> {
         let counts = |array: &ArrayRef| Ok::<_, ArrowError>(cast(array, &DataType::Int64)?.as_primitive().clone());
-        let encoder: Box<dyn Encoder> = match array.data_type() {
+        let encoder: Box<dyn Encoder + 'a> = match array.data_type() {
             DataType::Timestamp(unit, zone) => Box::new(Moments {
                 counts: counts(&make_array(array.to_data()))?,
                 unit: *unit,
@@ -55,10 +54,43 @@ impl EncoderFactory for Times {
             DataType::Interval(IntervalUnit::YearMonth) => {
                 Box::new(Counts(array.as_primitive::<IntervalYearMonthType>().unary::<_, Int64Type>(i64::from)))
             }
+            DataType::Utf8 => Box::new(Texts::new(array.as_string())),
             _ => return Ok(None),
         };
         Ok(Some(NullableEncoder::new(encoder, array.nulls().cloned())))
     }
+}
+
+struct Texts<'a> {
+    texts: &'a StringArray,
+    /// None of them has a character to escape.
+    are_plain: bool,
+}
+
+impl<'a> Texts<'a> {
+    fn new(texts: &'a StringArray) -> Self {
+        let offset = |row: usize| texts.value_offsets()[row] as usize;
+        Self { texts, are_plain: is_plain(&texts.value_data()[offset(0)..offset(texts.len())]) }
+    }
+}
+
+impl Encoder for Texts<'_> {
+    fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
+        let text = self.texts.value(row);
+        if self.are_plain || is_plain(text.as_bytes()) {
+            out.push(b'"');
+            out.extend_from_slice(text.as_bytes());
+            out.push(b'"');
+        } else {
+            // Writing to a vector cannot fail.
+            let _ = serde_json::to_writer(out, text);
+        }
+    }
+}
+
+/// One pass without branches, which the compiler makes wide.
+fn is_plain(text: &[u8]) -> bool {
+    !text.iter().fold(false, |found, byte| found | (*byte < b' ') | (*byte == b'"') | (*byte == b'\\'))
 }
 
 struct Moments {
@@ -83,10 +115,14 @@ impl Encoder for Moments {
         }
         out.extend_from_slice(self.shown.as_ref().map_or(&[], |(_, text)| text.as_bytes()));
         if moment.nanos > 0 {
-            // Writing to a vector cannot fail.
-            let _ = write!(out, ".{:09}", moment.nanos);
-            let zeros = out.iter().rev().take_while(|digit| **digit == b'0').count();
-            out.truncate(out.len() - zeros / self.digits * self.digits);
+            let mut fraction = [b'.'; 10];
+            let mut rest = moment.nanos;
+            for digit in fraction[1..].iter_mut().rev() {
+                (*digit, rest) = (b'0' + (rest % 10) as u8, rest / 10);
+            }
+            let zeros = fraction.iter().rev().take_while(|digit| **digit == b'0').count();
+            out.extend_from_slice(&fraction);
+            out.truncate(out.len() - if self.digits == 1 { zeros } else { zeros / self.digits * self.digits });
         }
         out.extend_from_slice(self.end.as_bytes());
     }
@@ -109,6 +145,8 @@ pub(crate) struct JsonEncoder {
     is_iso_8601: bool,
     /// Fields are there even if they are NULL.
     has_nulls: bool,
+    /// Room for a row, by what the last ones took.
+    row_bytes: usize,
 }
 
 impl JsonEncoder {
@@ -129,18 +167,26 @@ impl JsonEncoder {
             json::has_type(data_type) || matches!(data_type, DataType::Duration(_) | DataType::Interval(_))
         };
         check_types("json", schema, has_type)?;
-        Ok(Self { is_iso_8601, has_nulls })
+        Ok(Self { is_iso_8601, has_nulls, row_bytes: 0 })
     }
 }
 
 impl Encode for JsonEncoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()> {
-        let start = out.bytes.len();
-        let times = Times { between: if self.is_iso_8601 { 'T' } else { ' ' }, digits: 1 };
-        let mut writer = builder(times, self.has_nulls).build::<_, LineDelimited>(&mut out.bytes);
-        writer.write(&presentable(rows)?).and_then(|()| writer.finish()).map_err(|error| unwritable(&error))?;
-        // Within strings they are escaped.
-        out.note_lines(start);
+        let values = Values { between: if self.is_iso_8601 { 'T' } else { ' ' }, digits: 1 };
+        let options =
+            EncoderOptions::default().with_explicit_nulls(self.has_nulls).with_encoder_factory(Arc::new(values));
+        let rows = StructArray::from(presentable(rows)?);
+        let field = Arc::new(Field::new("", rows.data_type().clone(), false));
+        let mut encoder = make_encoder(&field, &rows, &options).map_err(|error| unwritable(&error))?;
+        out.bytes.reserve(rows.len() * self.row_bytes);
+        let first = out.bytes.len();
+        for row in 0..rows.len() {
+            let start = out.bytes.len();
+            encoder.encode(row, &mut out.bytes);
+            out.end_line(start);
+        }
+        self.row_bytes = ((out.bytes.len() - first) / rows.len().max(1) * 17 / 16).min(ROW_BYTES_EXPECTED);
         Ok(())
     }
 }
@@ -158,8 +204,9 @@ pub(crate) fn keys(columns: &RecordBatch) -> Result<Vec<Option<Vec<u8>>>> {
     }
     let mut bytes = Vec::new();
     // Streams have such keys from earlier releases: one that is written otherwise is another key.
-    let times = Times { between: ' ', digits: 3 };
-    let mut writer = builder(times, true).with_struct_mode(StructMode::ListOnly).build::<_, LineDelimited>(&mut bytes);
+    let values = Values { between: ' ', digits: 3 };
+    let builder = WriterBuilder::new().with_explicit_nulls(true).with_encoder_factory(Arc::new(values));
+    let mut writer = builder.with_struct_mode(StructMode::ListOnly).build::<_, LineDelimited>(&mut bytes);
     writer.write(&presentable(columns)?).and_then(|()| writer.finish()).map_err(|error| unwritable(&error))?;
     let lines = bytes.split(|byte| *byte == b'\n').take(columns.num_rows());
     let key = |(row, line): (usize, &[u8])| match only {

@@ -1,5 +1,7 @@
 //! Walks through JSON text. Commas may be too many or missing, as they always might here; brackets and quotes may not.
 
+use weir_functions::scan;
+
 use super::Flaw;
 
 /// Objects and arrays nested deeper are malformed.
@@ -8,8 +10,32 @@ const DEPTH_MAX: usize = 512;
 /// So many digits are always an `i64`.
 const DIGITS_MAX: usize = 18;
 
-/// Texts are searched in pieces of eight bytes as far as this, before a search is worth its preparation.
-const SHORT: usize = 32;
+/// A text that is expected at some place.
+#[derive(Default)]
+pub(super) struct Expected {
+    text: String,
+    /// Its first sixteen bytes as a number, and which bits of that it has.
+    begin: u128,
+    bits: u128,
+}
+
+impl Expected {
+    pub(super) fn set(&mut self, text: &str) {
+        text.clone_into(&mut self.text);
+        let (mut begin, mut bits, length) = ([0; 16], [0; 16], text.len().min(16));
+        begin[..length].copy_from_slice(&text.as_bytes()[..length]);
+        bits[..length].fill(u8::MAX);
+        (self.begin, self.bits) = (u128::from_le_bytes(begin), u128::from_le_bytes(bits));
+    }
+
+    #[inline(always)]
+    fn begins(&self, text: &[u8]) -> bool {
+        match text.first_chunk() {
+            Some(begin) if self.text.len() <= 16 => u128::from_le_bytes(*begin) & self.bits == self.begin,
+            _ => text.starts_with(self.text.as_bytes()),
+        }
+    }
+}
 
 /// A place in a text of JSON.
 #[derive(Clone, Copy)]
@@ -29,18 +55,21 @@ impl<'a> Cursor<'a> {
     }
 
     /// Passes over this text, if it comes next.
-    pub(super) fn pass_text(&mut self, text: &str) -> bool {
-        let comes = self.text.as_bytes()[self.at..].starts_with(text.as_bytes());
-        self.at += if comes { text.len() } else { 0 };
+    #[inline(always)]
+    pub(super) fn pass_text(&mut self, expected: &Expected) -> bool {
+        let comes = expected.begins(&self.text.as_bytes()[self.at..]);
+        self.at += if comes { expected.text.len() } else { 0 };
         comes
     }
 
     /// An integer of few digits, if one comes next and nothing else stands right behind it.
+    #[inline(always)]
     pub(super) fn small_integer(&mut self) -> Option<i64> {
         let rest = &self.text.as_bytes()[self.at..];
         let sign = usize::from(rest.first() == Some(&b'-'));
-        let mut value = 0;
-        for (place, byte) in rest[sign..].iter().enumerate().take(DIGITS_MAX + 1) {
+        let (value, seen) = rest[sign..].first_chunk().map_or((0, 0), |bytes| scan::digits(*bytes));
+        let mut value = value as i64;
+        for (place, byte) in (seen..=DIGITS_MAX).zip(&rest[sign + seen..]) {
             let digit = byte.wrapping_sub(b'0');
             if digit < 10 && place < DIGITS_MAX {
                 value = value * 10 + i64::from(digit);
@@ -55,11 +84,16 @@ impl<'a> Cursor<'a> {
     }
 
     /// The first byte of what comes next.
+    #[inline(always)]
     pub(super) fn peek(&mut self) -> Option<u8> {
-        let rest = &self.text.as_bytes()[self.at..];
-        if let Some(first) = rest.first().filter(|first| **first > b' ') {
-            return Some(*first);
+        match self.text.as_bytes().get(self.at) {
+            Some(first) if *first > b' ' => Some(*first),
+            _ => self.peek_behind_blanks(),
         }
+    }
+
+    fn peek_behind_blanks(&mut self) -> Option<u8> {
+        let rest = &self.text.as_bytes()[self.at..];
         let blanks = rest.iter().position(|byte| !matches!(byte, b' ' | b'\t' | b'\r' | b'\n')).unwrap_or(rest.len());
         self.at += blanks;
         rest.get(blanks).copied()
@@ -71,6 +105,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// The first byte of the next member or element.
+    #[inline(always)]
     fn next(&mut self) -> Result<u8, Flaw> {
         while self.peek() == Some(b',') {
             self.pass();
@@ -108,6 +143,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// The text in the quotes that come next.
+    #[inline(always)]
     pub(super) fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, Flaw>
     where
         'a: 's,
@@ -121,6 +157,13 @@ impl<'a> Cursor<'a> {
         }
         unescaped.clear();
         unescaped.push_str(&text[start..end]);
+        self.unescape(unescaped)?;
+        Ok(unescaped)
+    }
+
+    /// Appends the rest of a text, from behind a backslash on.
+    fn unescape(&mut self, unescaped: &mut String) -> Result<(), Flaw> {
+        let text = self.text;
         self.escape(unescaped)?;
         loop {
             let start = self.at;
@@ -128,25 +171,16 @@ impl<'a> Cursor<'a> {
             unescaped.push_str(&text[start..end]);
             self.at = end + 1;
             if text.as_bytes()[end] == b'"' {
-                return Ok(unescaped);
+                return Ok(());
             }
             self.escape(unescaped)?;
         }
     }
 
     /// Where the next quote or backslash is.
+    #[inline(always)]
     fn special(text: &str, start: usize) -> Result<usize, Flaw> {
-        let rest = text.as_bytes().get(start..).unwrap_or_default();
-        let (pieces, _) = rest[..rest.len().min(SHORT)].as_chunks::<8>();
-        for (index, piece) in pieces.iter().enumerate() {
-            let found = has_special(u64::from_le_bytes(*piece));
-            if found != 0 {
-                return Ok(start + index * 8 + found.trailing_zeros() as usize / 8);
-            }
-        }
-        let seen = pieces.len() * 8;
-        let found = memchr::memchr2(b'"', b'\\', &rest[seen..]);
-        found.map(|length| start + seen + length).ok_or_else(|| Flaw::of("a text has no closing quote"))
+        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(|| Flaw::of("a text has no closing quote"))
     }
 
     /// Appends the character that is written behind a backslash.
@@ -190,6 +224,10 @@ impl<'a> Cursor<'a> {
     /// The number, truth value or null that comes next, as it is written.
     pub(super) fn word(&mut self) -> Result<&'a str, Flaw> {
         let rest = &self.text.as_bytes()[self.at..];
+        if let [b'n', b'u', b'l', b'l', b',' | b'}', ..] = rest {
+            self.at += 4;
+            return Ok("null");
+        }
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
         let length = rest.iter().position(|byte| !is_part(byte)).unwrap_or(rest.len());
         let word = &self.text[self.at..self.at + length];
@@ -209,18 +247,25 @@ impl<'a> Cursor<'a> {
     }
 
     /// Passes over the value that comes next, and gives its text.
+    #[inline(always)]
     pub(super) fn skip(&mut self) -> Result<&'a str, Flaw> {
         let Some(first) = self.peek() else { return Err(Flaw::of("the record ends within a value")) };
         let start = self.at;
         match first {
-            b'"' => {
-                self.pass_string()?;
-                return Ok(&self.text[start..self.at]);
-            }
-            b'{' | b'[' => {}
-            _ if self.small_integer().is_some() => return Ok(&self.text[start..self.at]),
-            _ => return self.word(),
+            b'"' => self.pass_string()?,
+            b'{' | b'[' => self.pass_nested(first)?,
+            _ => self.pass_word()?,
         }
+        Ok(&self.text[start..self.at])
+    }
+
+    #[inline(always)]
+    fn pass_word(&mut self) -> Result<(), Flaw> {
+        if self.small_integer().is_some() { Ok(()) } else { self.word().map(drop) }
+    }
+
+    /// Passes over the object or array that begins with this byte.
+    fn pass_nested(&mut self, first: u8) -> Result<(), Flaw> {
         // Which brackets are open, as bits: an object's are set.
         let (mut open, mut depth) = ([0_u64; DEPTH_MAX / 64], 0);
         let mut next = first;
@@ -244,10 +289,10 @@ impl<'a> Cursor<'a> {
                     self.pass();
                 }
                 b':' if depth > 0 => self.pass(),
-                _ => _ = self.word()?,
+                _ => self.pass_word()?,
             }
             if depth == 0 {
-                return Ok(&self.text[start..self.at]);
+                return Ok(());
             }
             next = self.next()?;
         }
@@ -270,6 +315,7 @@ impl<'a> Cursor<'a> {
         Ok(values)
     }
 
+    #[inline(always)]
     fn pass_string(&mut self) -> Result<(), Flaw> {
         self.pass();
         loop {
@@ -282,14 +328,6 @@ impl<'a> Cursor<'a> {
             self.at = end + 2;
         }
     }
-}
-
-/// Sets the highest bit of the lowest byte that is a quote or a backslash; bits above it mean nothing.
-fn has_special(bytes: u64) -> u64 {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    const HIGHEST: u64 = ONES << 7;
-    let zeros = |bytes: u64| bytes.wrapping_sub(ONES) & !bytes & HIGHEST;
-    zeros(bytes ^ (ONES * b'"' as u64)) | zeros(bytes ^ (ONES * b'\\' as u64))
 }
 
 /// Appends a text that is known to be JSON, without the blanks outside of its strings.
@@ -315,14 +353,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_first_quote_or_backslash_is_found(text in "[ -~é]{0,80}") {
-            let plain = text.bytes().position(|byte| matches!(byte, b'"' | b'\\'));
-            prop_assert_eq!(Cursor::special(&text, 0).ok(), plain);
-        }
-
-        #[test]
-        fn small_integers_are_what_their_digits_say(number in "-?[0-9]{0,20}", end in "[,}\\] x.]") {
-            let text = format!("{number}{end}");
+        fn small_integers_are_what_their_digits_say(number in "-?[0-9]{0,20}", end in "[,}\\] x.]", more in "[0-9,]{0,9}") {
+            let text = format!("{number}{end}{more}");
             let mut cursor = Cursor::new(&text);
             let expected: Option<i64> = number.parse().ok().filter(|_| !matches!(end.as_str(), "x" | "."));
             let found = cursor.small_integer();

@@ -14,6 +14,7 @@ pub(crate) mod json;
 pub(crate) mod json_lines;
 mod json_text;
 pub(crate) mod layout;
+pub(crate) mod parquet;
 mod protobuf;
 mod raw;
 pub(crate) mod rows;
@@ -101,6 +102,10 @@ pub(crate) fn file_encoder(
         let (encoder, container) = avro::file_encoder(spec, schema)?;
         return Ok((Box::new(encoder), Framing::Container(container)));
     }
+    if name(spec) == "parquet" {
+        let files = parquet::write::Files::new(spec, schema)?;
+        return Ok((Box::new(files.clone()), Framing::RowGroups(files)));
+    }
     Ok((encoder(spec, schema, io)?, if is_text(spec) { Framing::Lines } else { Framing::Delimited }))
 }
 
@@ -112,6 +117,8 @@ pub(crate) enum Framing {
     Delimited,
     /// In blocks.
     Container(Container),
+    /// Column by column.
+    RowGroups(parquet::write::Files),
 }
 
 /// Appends a record behind its length, as it lies in a file.
@@ -167,9 +174,16 @@ pub(crate) struct Records {
     /// All of them. What is written as text has a line feed behind each record, which does not belong to it, so that these are the lines of a file.
     pub(crate) bytes: Vec<u8>,
     places: Vec<(usize, usize)>,
+    /// In their place, rows that a file keeps column by column.
+    pub(crate) batches: Vec<RecordBatch>,
 }
 
 impl Records {
+    /// The memory that they take.
+    pub(crate) fn size(&self) -> usize {
+        self.bytes.len() + self.batches.iter().map(RecordBatch::get_array_memory_size).sum::<usize>()
+    }
+
     /// Each of them.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.places.iter().map(|(start, end)| &self.bytes[*start..*end])
@@ -185,20 +199,14 @@ impl Records {
         self.places.push((start, self.bytes.len()));
         self.bytes.push(b'\n');
     }
-
-    /// Notes the records that were appended from `start` on, one a line, none of which has a line feed within.
-    fn note_lines(&mut self, mut start: usize) {
-        let appended = start;
-        for end in memchr::memchr_iter(b'\n', &self.bytes[appended..]) {
-            self.places.push((start, appended + end));
-            start = appended + end + 1;
-        }
-    }
 }
 
-/// What is wrong with a record.
+/// What is wrong with a record. It is boxed, so that the result of reading a value fits into registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Flaw {
+pub(crate) struct Flaw(Box<Findings>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Findings {
     /// The column that it is about, with those around it.
     column: String,
     reason: String,
@@ -211,43 +219,47 @@ pub(crate) struct Flaw {
 }
 
 impl Flaw {
+    #[cold]
     fn of(reason: impl Into<String>) -> Self {
-        Self { reason: reason.into(), ..Self::default() }
+        Self(Box::new(Findings { reason: reason.into(), ..Findings::default() }))
     }
 
     /// The same, in this column.
     fn within(mut self, column: &str) -> Self {
-        self.column = if self.column.is_empty() { column.to_owned() } else { format!("{column}.{}", self.column) };
+        let inner = &self.0.column;
+        self.0.column = if inner.is_empty() { column.to_owned() } else { format!("{column}.{inner}") };
         self
     }
 
     /// The same, of this column if it does not say so yet.
     fn of_column(self, column: &Column) -> Self {
-        if self.column.is_empty() { self.within(column.name()) } else { self }
+        if self.0.column.is_empty() { self.within(column.name()) } else { self }
     }
 
     /// The same, as a flaw of the table.
-    fn of_table(self) -> Self {
-        Self { is_of_table: true, ..self }
+    fn of_table(mut self) -> Self {
+        self.0.is_of_table = true;
+        self
     }
 
     /// The same, at this byte.
-    fn at(self, from: usize) -> Self {
-        Self { from, ..self }
+    fn at(mut self, from: usize) -> Self {
+        self.0.from = from;
+        self
     }
 
     fn with_hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
+        self.0.hint = Some(hint.into());
         self
     }
 }
 
 impl std::fmt::Display for Flaw {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if !self.column.is_empty() {
-            write!(f, "column {}: ", self.column)?;
+        if !self.0.column.is_empty() {
+            write!(f, "column {}: ", self.0.column)?;
         }
-        f.write_str(&self.reason)
+        f.write_str(&self.0.reason)
     }
 }
 

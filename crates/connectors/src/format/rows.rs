@@ -73,6 +73,17 @@ impl Rows {
         self.misfits.become_null
     }
 
+    /// Says what the last rows stand for, from this one on.
+    pub(super) fn declare(&mut self, first: usize, ops: &[RowOp]) {
+        self.ops.iter_mut().skip(first).zip(ops).for_each(|(said, op)| *said = *op as u8);
+    }
+
+    /// Takes back all that the record at hand has brought, so that it can be read again.
+    pub(super) fn start_over(&mut self) {
+        self.truncate(self.begun);
+        self.misfits.found = false;
+    }
+
     fn truncate(&mut self, rows: usize) {
         self.columns.truncate(rows);
         self.ops.truncate(rows);
@@ -181,7 +192,7 @@ impl Decoder {
                     misfits += usize::from(self.rows.misfits.found);
                     skipped += self.rows.lost;
                 }
-                Err(flaw) if self.ignores && !flaw.is_of_table => {
+                Err(flaw) if self.ignores && !flaw.0.is_of_table => {
                     self.rows.truncate(before);
                     skipped += 1;
                 }
@@ -213,7 +224,7 @@ impl Decoder {
     }
 
     fn malformed(&self, flaw: &Flaw, record: &[u8], place: &str) -> Error {
-        let hint = flaw.hint.clone().unwrap_or_else(|| match &self.ignore_option {
+        let hint = flaw.0.hint.clone().unwrap_or_else(|| match &self.ignore_option {
             Some(option) => format!(
                 "Correct the table's columns, or set '{option}' = 'true' to read such values as NULL, and to count and skip what \
                  is no record."
@@ -221,7 +232,7 @@ impl Decoder {
             None => "Correct the table's columns.".to_owned(),
         });
         Error::new(Code::MalformedRecord, format!("{place} does not decode"))
-            .with_detail(format!("{flaw}; the record is {}", self.excerpt(record.get(flaw.from..).unwrap_or(record))))
+            .with_detail(format!("{flaw}; the record is {}", self.excerpt(record.get(flaw.0.from..).unwrap_or(record))))
             .with_hint(hint)
     }
 

@@ -16,6 +16,9 @@ const THIS_CENTURY: RangeInclusive<i64> = 946_684_800..=4_102_444_800;
 
 pub(super) const SECONDS_A_DAY: i64 = DAY;
 
+/// The nanoseconds of the last one of so many digits behind the point.
+const NANOS: [u32; 10] = [1_000_000_000, 100_000_000, 10_000_000, 1_000_000, 100_000, 10_000, 1_000, 100, 10, 1];
+
 const UNITS: [TimeUnit; 4] = [TimeUnit::Second, TimeUnit::Millisecond, TimeUnit::Microsecond, TimeUnit::Nanosecond];
 
 /// A timestamp's text, in UTC: without a zone it is taken for that.
@@ -64,13 +67,14 @@ fn usual(text: &[u8]) -> Option<Local> {
     }
     let (time, nanos, rest) = clock(rest)?;
     let local = Local::from_parts(date, time, nanos)?;
-    Some(Local { seconds: local.seconds - offset(rest)?, ..local })
+    if rest.is_empty() { Some(local) } else { Some(Local { seconds: local.seconds - offset(rest)?, ..local }) }
 }
 
 /// A time of day: hours, minutes and seconds, nanoseconds, and what follows.
 type Clock<'a> = ((u32, u32, u32), u32, &'a [u8]);
 
 /// `HH:mm`, then `:ss`, then a fraction behind a point or a comma.
+#[inline(always)]
 fn clock(text: &[u8]) -> Option<Clock<'_>> {
     let (minutes, rest) = text.split_at_checked(5)?;
     if minutes[2] != b':' {
@@ -85,8 +89,8 @@ fn clock(text: &[u8]) -> Option<Clock<'_>> {
     if fraction.is_empty() {
         return None;
     }
-    let digit = |at: usize| fraction.get(at).map_or(0, |digit| u32::from(digit - b'0'));
-    Some((time, (0..9).fold(0, |nanos, at| nanos * 10 + digit(at)), rest))
+    let known = &fraction[..digits.min(9)];
+    Some((time, number(known)? * NANOS[known.len()], rest))
 }
 
 /// `Z`, `+02`, `+02:00`, `+0200` or, as zones had them before there was a standard, `+00:53:28`: seconds east of UTC.
@@ -114,6 +118,7 @@ fn offset(text: &[u8]) -> Option<i64> {
         .then_some(sign * (hours * 3600 + minutes * 60 + seconds))
 }
 
+#[inline(always)]
 fn number(digits: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0, |value, digit| digit.is_ascii_digit().then(|| value * 10 + u32::from(digit - b'0')))
 }

@@ -1,6 +1,6 @@
 """Makes the files beside it with the libraries that others write such records with.
 
-    pip install fastavro cramjam backports.zstd protobuf grpcio-tools && python make.py
+    pip install fastavro cramjam backports.zstd protobuf grpcio-tools pyarrow && python make.py
 """
 
 import datetime as time
@@ -86,6 +86,23 @@ def protobuf() -> None:
     (HERE / "orders_pb2.py").unlink()
 
 
+def parquet() -> None:
+    import pyarrow as arrow
+    import pyarrow.parquet
+
+    micros = arrow.timestamp("us")
+    who = arrow.struct([("name", arrow.string()), ("since", micros)])
+    table = arrow.table({
+        "price": arrow.array([decimal.Decimal("2.50"), None], arrow.decimal128(10, 2)),
+        "names": arrow.array([[(7, "seven")], None], arrow.map_(arrow.int32(), arrow.string())),
+        "who": arrow.array([{"name": "Ann", "since": time.datetime(1500, 1, 1)}, None], who),
+        "tags": arrow.array([[1, None], None], arrow.large_list(arrow.int16())),
+        "at": arrow.array([time.datetime(9999, 12, 31, 23, 59, 59, 999999), None], micros),
+    })
+    pyarrow.parquet.write_table(table, HERE / "pyarrow.parquet", use_deprecated_int96_timestamps=True, compression="zstd")
+
+
 if __name__ == "__main__":
     avro()
     protobuf()
+    parquet()

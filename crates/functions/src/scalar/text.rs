@@ -402,13 +402,10 @@ fn part<'t>(text: &'t str, separator: &str, index: usize) -> Option<&'t str> {
         _ if text.is_empty() => None,
         [] => text.split(is_java_whitespace).nth(index),
         [byte] => {
-            let mut breaks = memchr::memchr_iter(*byte, text.as_bytes());
-            let start = match index {
-                0 => 0,
-                _ => breaks.nth(index - 1)? + 1,
-            };
+            let next = |from| crate::scan::find(text.as_bytes(), from, [*byte]);
+            let start = (0..index).try_fold(0, |from, _| Some(next(from)? + 1))?;
             // One byte alone is ASCII, so that a text can be cut beside it.
-            text.get(start..breaks.next().unwrap_or(text.len()))
+            text.get(start..next(start).unwrap_or(text.len()))
         }
         _ => text.split(separator).nth(index),
     }

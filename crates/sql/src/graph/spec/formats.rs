@@ -20,7 +20,7 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
     check_options(table, format)?;
     let has_parts = match format.as_str() {
         "csv" | "raw" => false,
-        name if name.ends_with("json") || name.contains("avro") => true,
+        name if name.ends_with("json") || name.contains("avro") || name == "parquet" => true,
         _ => return Ok(()),
     };
     for column in columns {
@@ -29,7 +29,7 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
         if is_number && format.ends_with("json") {
             continue;
         }
-        if let Some((what, hint)) = misfit(&column.data_type, has_parts) {
+        if let Some((what, hint)) = misfit(&column.data_type, has_parts, format == "parquet") {
             let what = format!("{what} in format '{format}' (column {} of table {})", column.name, table.name);
             return Err(unsupported(column.at.unwrap_or(table.location), what, hint));
         }
@@ -58,8 +58,8 @@ fn check_options(table: &Table, format: &str) -> Result<()> {
 }
 
 /// The part of a type that texts and JSON have no values of, and what to do about it.
-fn misfit(data_type: &DataType, has_parts: bool) -> Option<(String, &'static str)> {
-    let within = |data_type: &DataType| misfit(data_type, true);
+fn misfit(data_type: &DataType, has_parts: bool, has_any_keys: bool) -> Option<(String, &'static str)> {
+    let within = |data_type: &DataType| misfit(data_type, true, has_any_keys);
     match data_type {
         DataType::Null => {
             Some(("a NULL without a type".to_owned(), "Write CAST(NULL AS STRING), or the type it should have."))
@@ -71,7 +71,9 @@ fn misfit(data_type: &DataType, has_parts: bool) -> Option<(String, &'static str
         DataType::Struct(fields) => fields.iter().find_map(|field| within(field.data_type())),
         DataType::List(element) => within(element.data_type()),
         DataType::Map(entries, _) => match entries.data_type() {
-            DataType::Struct(fields) if fields.len() == 2 && *fields[0].data_type() != DataType::Utf8 => {
+            DataType::Struct(fields)
+                if !has_any_keys && fields.len() == 2 && *fields[0].data_type() != DataType::Utf8 =>
+            {
                 let key = types::name(fields[0].data_type());
                 Some((
                     format!("a MAP whose keys are {key}"),

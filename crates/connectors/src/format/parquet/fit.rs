@@ -1,0 +1,110 @@
+//! Columns of one type as those of another, where both mean the same values. Fields of rows are found by name.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, ListArray, MapArray, StructArray, make_array, new_null_array};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::Int64Type;
+use arrow_schema::{ArrowError, DataType, Field, Fields, TimeUnit};
+use weir_functions::time::per_second;
+use weir_functions::types;
+
+use crate::format::Flaw;
+
+/// Where a field is: under its name, or else under the same letters in another case, as Hive writes them.
+pub(super) fn place(fields: &Fields, name: &str) -> Option<usize> {
+    let exact = fields.iter().position(|field| field.name() == name);
+    exact.or_else(|| fields.iter().position(|field| field.name().eq_ignore_ascii_case(name)))
+}
+
+/// The fields that are wanted of some rows; those that they lack are NULL.
+///
+/// # Errors
+/// For a field whose values are none of its type.
+pub(super) fn fields(rows: &StructArray, wanted: &Fields) -> Result<StructArray, Flaw> {
+    let column = |field: &Field| match place(rows.fields(), field.name()) {
+        Some(place) => column(rows.column(place), field.data_type()).map_err(|flaw| flaw.within(field.name())),
+        None => Ok(new_null_array(field.data_type(), rows.len())),
+    };
+    let columns = wanted.iter().map(|field| column(field)).collect::<Result<Vec<_>, _>>()?;
+    for (field, column) in wanted.iter().zip(&columns).filter(|(field, _)| !field.is_nullable()) {
+        if column.null_count() > 0 && (0..rows.len()).any(|row| column.is_null(row) && rows.is_valid(row)) {
+            return Err(Flaw::of("the column is NOT NULL").within(field.name()));
+        }
+    }
+    StructArray::try_new_with_length(wanted.clone(), columns, rows.nulls().cloned(), rows.len()).map_err(flaw)
+}
+
+fn column(values: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, Flaw> {
+    use DataType::{Int64, List, Map, Null, Struct, Timestamp};
+    let nulls = || values.nulls().cloned();
+    Ok(match (values.data_type(), wanted) {
+        (found, _) if found == wanted => Arc::clone(values),
+        (Null, _) => new_null_array(wanted, values.len()),
+        (Struct(_), Struct(wanted)) => Arc::new(fields(values.as_struct(), wanted)?),
+        (List(_), List(element)) => {
+            let lists = values.as_list::<i32>();
+            let elements = column(lists.values(), element.data_type())?;
+            Arc::new(ListArray::try_new(Arc::clone(element), lists.offsets().clone(), elements, nulls()).map_err(flaw)?)
+        }
+        (Map(..), Map(entry, sorted)) => {
+            let (maps, Struct(parts)) = (values.as_map(), entry.data_type()) else {
+                return Err(misfit(values, wanted));
+            };
+            // Writers have many names for keys and values.
+            let columns = maps.entries().columns().iter().zip(parts).map(|(part, to)| column(part, to.data_type()));
+            let entries =
+                StructArray::try_new(parts.clone(), columns.collect::<Result<_, _>>()?, None).map_err(flaw)?;
+            Arc::new(
+                MapArray::try_new(Arc::clone(entry), maps.offsets().clone(), entries, nulls(), *sorted)
+                    .map_err(flaw)?,
+            )
+        }
+        // As in every format, a time without a zone is that of UTC.
+        (Timestamp(from, _), Timestamp(to, _)) => {
+            let counts = rescaled(&cast(values, &Int64)?, *from, *to)?.into_data();
+            make_array(counts.into_builder().data_type(wanted.clone()).build().map_err(flaw)?)
+        }
+        (found, _) if is_convertible(found, wanted) => cast(values, wanted)?,
+        _ => return Err(misfit(values, wanted)),
+    })
+}
+
+/// Whether a cast keeps what values mean, or else fails. Only digits behind the point may be lost.
+fn is_convertible(found: &DataType, wanted: &DataType) -> bool {
+    use DataType::{Binary, Date32, Date64, FixedSizeBinary, Time32, Time64, Utf8, Utf8View};
+    match (found, wanted) {
+        (Utf8 | Utf8View | Binary, Utf8 | Utf8View | Binary) | (FixedSizeBinary(_), Binary) => true,
+        (Date64, Date32) | (Time32(_) | Time64(_), Time32(_) | Time64(_)) => true,
+        // Oracle's integers come as decimals.
+        (DataType::Decimal128(_, 0), _) => wanted.is_numeric(),
+        _ if found.is_integer() => wanted.is_numeric(),
+        _ => found.is_numeric() && wanted.is_numeric() && !wanted.is_integer(),
+    }
+}
+
+/// Counts of one unit as those of another, without what is finer.
+fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Array + use<>, Flaw> {
+    let (counts, from, to) = (counts.as_primitive::<Int64Type>(), per_second(from), per_second(to));
+    if from >= to {
+        return Ok(counts.unary::<_, Int64Type>(|count| count.div_euclid(from / to)));
+    }
+    counts.try_unary(|count| {
+        count.checked_mul(to / from).ok_or_else(|| Flaw::of("a time lies beyond the years of its type"))
+    })
+}
+
+fn cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, Flaw> {
+    cast_with_options(values, to, &CastOptions { safe: false, ..CastOptions::default() }).map_err(flaw)
+}
+
+fn misfit(values: &ArrayRef, wanted: &DataType) -> Flaw {
+    Flaw::of(format!("the file has {}, the table {}", types::name(values.data_type()), types::name(wanted)))
+}
+
+pub(super) fn flaw(error: ArrowError) -> Flaw {
+    match error {
+        ArrowError::InvalidArgumentError(reason) | ArrowError::CastError(reason) => Flaw::of(reason),
+        other => Flaw::of(other.to_string()),
+    }
+}
