@@ -99,7 +99,9 @@ impl Args {
     /// Submits a script, and answers its job.
     fn submit(&self, cluster: &Cluster, script: &str, flags: &[&str]) -> Result<String> {
         let path = cluster.write("job.sql", script);
-        let interval = format!("-Dexecution.checkpointing.interval={}", self.checkpoints);
+        // Where single checkpoints are measured, none comes unasked.
+        let interval = if matches!(self.scenario, Scenario::Recovery { .. }) { "1 h" } else { &self.checkpoints };
+        let interval = format!("-Dexecution.checkpointing.interval={interval}");
         let arguments: Vec<&str> =
             ["run", "-d", &interval].into_iter().chain(flags.iter().copied()).chain([&*path]).collect();
         Ok(cluster.weir_json(&arguments)["id"].as_str().context("a job id")?.to_owned())

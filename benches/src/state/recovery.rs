@@ -20,7 +20,7 @@ pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
     let mut cluster = args.cluster()?;
     let all = format!("SELECT n AS k, n FROM first UNION ALL SELECT CAST(r * {keys} AS BIGINT), n FROM later");
     let script = format!(
-        "SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE'; SET 'execution.checkpointing.interval' = '1 h'; {}{}{}",
+        "SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE'; {}{}{}",
         numbers("first", Some(keys), FULL_SPEED),
         numbers("later", None, (keys / 100 / SECONDS).max(1)),
         discarded(&format!("SELECT k, COUNT(*) AS c, SUM(n) AS total FROM ({all}) GROUP BY k"))
