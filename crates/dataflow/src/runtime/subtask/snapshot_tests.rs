@@ -101,7 +101,7 @@ async fn files_are_deleted_if_the_snapshot_is_given_up_between_writing_and_ackno
     let draft = || {
         let writer = grants.begin(&subtask(), &barrier(1)).unwrap();
         let barrier = Barrier { directory: path.to_str().unwrap().to_owned(), ..barrier(1) };
-        Draft::new(Handle::current(), &barrier, LocalCopies::none(), writer)
+        Draft::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer)
     };
     let deleted = draft();
     let written = write_first(&deleted).await;
@@ -238,7 +238,7 @@ async fn an_incremental_checkpoint_names_the_files_of_its_base_and_an_aborted_on
     let grants = SnapshotGrants::unlimited();
     let writer = grants.begin(&subtask(), &barrier(4)).unwrap();
     let barrier = Barrier { directory: root.join("chk-4").to_str().unwrap().to_owned(), ..barrier(4) };
-    let draft = Draft::new(Handle::current(), &barrier, LocalCopies::none(), writer);
+    let draft = Draft::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer);
     let tables = vec![FrozenTable::of_keys("t", &Arc::new(vec![keys(Since::Start, &uncounted())]))];
     let prefix = shared_path(&SnapshotId::new("chk-4").unwrap(), "x");
     let write = draft.write(move |store, wanted| write_increment(tables, &Runs::default(), store, &prefix, wanted));
