@@ -241,7 +241,18 @@ pub static PARQUET: Format = Format::new(
     &[
         OptionSpec::optional(
             "parquet.compression",
-            OptionKind::Choice(&["UNCOMPRESSED", "SNAPPY", "GZIP", "ZSTD", "LZ4_RAW"]),
+            OptionKind::Choice(&[
+                "UNCOMPRESSED",
+                "SNAPPY",
+                "GZIP",
+                "ZSTD",
+                "LZ4_RAW",
+                "uncompressed",
+                "snappy",
+                "gzip",
+                "zstd",
+                "lz4_raw",
+            ]),
             "sink: how pages are packed; all are read; default SNAPPY",
         ),
         OptionSpec::optional("parquet.utc-timezone", OptionKind::Boolean, PARQUET_TIMES),
