@@ -5,11 +5,12 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::csv;
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType, Field, FieldRef, SchemaRef};
 use arrow::error::ArrowError;
 use arrow::json;
+use arrow::util::display::{ArrayFormatter, FormatOptions};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::Compression;
 use parquet::errors::ParquetError;
@@ -94,7 +95,7 @@ impl<W: Write + Send> RowWriter<W> {
             Format::Csv => {
                 let mut writer = csv::WriterBuilder::new().with_header(true).build(out);
                 // The header is there even if no row is.
-                writer.write(&RecordBatch::new_empty(Arc::clone(schema))).map_err(arrow_failed)?;
+                writer.write(&converted(&RecordBatch::new_empty(Arc::clone(schema)), flat)?).map_err(arrow_failed)?;
                 Encoder::Csv(Box::new(writer))
             }
             Format::Jsonl => Encoder::Jsonl(json().build(out)),
@@ -122,9 +123,9 @@ impl<W: Write + Send> RowWriter<W> {
             batch.columns().iter().try_for_each(check).map_err(arrow_failed)?;
         }
         match &mut self.encoder {
-            Encoder::Csv(writer) => writer.write(batch).map_err(arrow_failed)?,
-            Encoder::Jsonl(writer) => writer.write(batch).map_err(arrow_failed)?,
-            Encoder::Json(writer) => writer.write(batch).map_err(arrow_failed)?,
+            Encoder::Csv(writer) => writer.write(&converted(batch, flat)?).map_err(arrow_failed)?,
+            Encoder::Jsonl(writer) => writer.write(&converted(batch, with_names)?).map_err(arrow_failed)?,
+            Encoder::Json(writer) => writer.write(&converted(batch, with_names)?).map_err(arrow_failed)?,
             Encoder::Parquet(writer) => writer.write(batch).map_err(parquet_failed)?,
         }
         self.rows += batch.num_rows() as u64;
@@ -150,6 +151,47 @@ impl<W: Write + Send> RowWriter<W> {
         };
         Ok((out, self.rows))
     }
+}
+
+/// The rows with their nested columns as a format can hold them.
+fn converted(rows: &RecordBatch, convert: fn(&ArrayRef) -> Result<ArrayRef, ArrowError>) -> Result<RecordBatch> {
+    if !rows.columns().iter().any(|column| column.data_type().is_nested()) {
+        return Ok(rows.clone());
+    }
+    let named = |(field, column): (&FieldRef, &ArrayRef)| {
+        Ok((field.name().clone(), if column.data_type().is_nested() { convert(column)? } else { Arc::clone(column) }))
+    };
+    let columns: Result<Vec<_>, ArrowError> =
+        rows.schema_ref().fields().iter().zip(rows.columns()).map(named).collect();
+    columns.and_then(RecordBatch::try_from_iter).map_err(arrow_failed)
+}
+
+/// CSV has arrays, maps and rows as texts.
+fn flat(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    let formatter = ArrayFormatter::try_new(column, &FormatOptions::new().with_null("NULL"))?;
+    let text = |row| column.is_valid(row).then(|| formatter.value(row).try_to_string()).transpose();
+    Ok(Arc::new((0..column.len()).map(text).collect::<Result<StringArray, _>>()?))
+}
+
+/// JSON has the keys of maps as texts.
+fn with_names(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    fn named(data_type: &DataType) -> DataType {
+        let typed = |field: &FieldRef, data_type| Arc::new(Field::clone(field).with_data_type(data_type));
+        let within = |field: &FieldRef| typed(field, named(field.data_type()));
+        match data_type {
+            DataType::Struct(fields) => DataType::Struct(fields.iter().map(within).collect()),
+            DataType::List(element) => DataType::List(within(element)),
+            DataType::Map(entry, sorted) => match entry.data_type() {
+                DataType::Struct(parts) if parts.len() == 2 => {
+                    let parts = [typed(&parts[0], DataType::Utf8), within(&parts[1])];
+                    DataType::Map(typed(entry, DataType::Struct(parts.into())), *sorted)
+                }
+                _ => data_type.clone(),
+            },
+            other => other.clone(),
+        }
+    }
+    arrow::compute::cast(column, &named(column.data_type()))
 }
 
 /// Writes all rows of a table; how many there were.
@@ -218,7 +260,7 @@ fn arrow_failed(error: ArrowError) -> Error {
         // The CSV writer hides what the operating system said.
         other => Error::new(Code::Unsupported, "rows cannot be written in this format")
             .with_detail(other.to_string())
-            .with_hint("Choose another format, or leave columns out with `weir snapshots query`."),
+            .with_hint("Choose another format, or a query that leaves columns out."),
     }
 }
 
@@ -229,5 +271,27 @@ fn parquet_failed(error: ParquetError) -> Error {
             Err(other) => Error::new(Code::Io, "could not write rows").with_detail(other.to_string()),
         },
         other => Error::new(Code::Unsupported, "rows cannot be written as Parquet").with_detail(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nested_values_are_written_in_every_format_of_text() {
+        use arrow::array::{Int32Builder, MapBuilder};
+        let mut maps = MapBuilder::new(None, Int32Builder::new(), Int32Builder::new());
+        maps.keys().append_slice(&[1, 2]);
+        maps.values().extend([Some(7), None]);
+        [true, false].into_iter().try_for_each(|is_there| maps.append(is_there)).unwrap();
+        let rows = RecordBatch::try_from_iter([("m", Arc::new(maps.finish()) as ArrayRef)]).unwrap();
+        let written = |format| {
+            let mut writer = RowWriter::new(format, &rows.schema(), Vec::new()).unwrap();
+            writer.write(&rows).unwrap();
+            String::from_utf8(writer.finish().unwrap().0).unwrap()
+        };
+        assert_eq!(written(Format::Csv), "m\n\"{1: 7, 2: NULL}\"\n\"\"\n");
+        assert_eq!(written(Format::Jsonl), "{\"m\":{\"1\":7,\"2\":null}}\n{\"m\":null}\n");
     }
 }
