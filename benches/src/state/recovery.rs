@@ -12,8 +12,10 @@ use crate::{Args, FULL_SPEED, TASK_MANAGER, discarded, keyed, numbers};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 const PATIENCE: Duration = Duration::from_secs(1800);
-/// One key in a hundred changes in so many seconds.
+/// One key in a hundred changes in so many seconds, …
 const SECONDS: u64 = 5;
+/// … but no more in a second than these: they come from the start, and large state would take ever longer to fill beside them.
+const CHANGES_MAX: u64 = 8_000;
 const CHECKPOINTS: usize = 3;
 
 pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
@@ -22,7 +24,7 @@ pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
     let script = format!(
         "SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE'; {}{}{}",
         numbers("first", Some(keys), FULL_SPEED),
-        numbers("later", None, (keys / 100 / SECONDS).max(1)),
+        numbers("later", None, (keys / 100 / SECONDS).clamp(1, CHANGES_MAX)),
         discarded(&format!("SELECT k, COUNT(*) AS c, SUM(n) AS total FROM ({all}) GROUP BY k"))
     );
     let job = args.submit(&cluster, &script, &["-p", "1"])?;
