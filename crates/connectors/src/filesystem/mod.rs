@@ -1,4 +1,4 @@
-//! Files in a directory, or in those of its partitions: a bounded source of JSON lines and CSV, and a sink that appends part
+//! Files in a directory, or in those of its partitions: a source of every format, and a sink that appends part
 //! files.
 
 mod binary;
