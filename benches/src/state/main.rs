@@ -47,7 +47,7 @@ enum Scenario {
         #[arg(long, default_value_t = 10_000_000)]
         keys: u64,
     },
-    /// Updates of random keys that are all there
+    /// New keys; then updates of them, all equally likely; then as many that follow Zipf's law, with an exponent of 1
     Updates {
         /// Keys
         #[arg(long, default_value_t = 10_000_000)]
@@ -55,9 +55,6 @@ enum Scenario {
         /// Updates
         #[arg(long, default_value_t = 10_000_000)]
         updates: u64,
-        /// Keys follow Zipf's law, with an exponent of 1; else all are equally likely
-        #[arg(long)]
-        zipf: bool,
     },
     /// Checkpoints of one changed key in a hundred; then a kill, a rescale and a restore
     Recovery {
@@ -73,7 +70,7 @@ fn main() -> ExitCode {
         match &args.scenario {
             Scenario::Nexmark { queries, events } => throughput::nexmark(&args, queries, *events).await,
             Scenario::Operators { keys } => throughput::operators(&args, *keys).await,
-            Scenario::Updates { keys, updates, zipf } => throughput::updates(&args, *keys, *updates, *zipf).await,
+            Scenario::Updates { keys, updates } => throughput::updates(&args, *keys, *updates).await,
             Scenario::Recovery { keys } => recovery::run(&args, *keys).await,
         }
     })

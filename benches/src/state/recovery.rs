@@ -46,6 +46,7 @@ pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
 
     let (before, started) = (ids(&cluster)?, Instant::now());
     cluster.kill(TASK_MANAGER);
+    println!("| the killed process has ended | {:.2} | |", started.elapsed().as_secs_f64());
     cluster.restart(TASK_MANAGER);
     args.confine(&cluster)?;
     report("kill -9", &cluster, &job, &before, started).await?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use weir_benches::measure::{cpu_seconds, memory_mib};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_until_within;
@@ -17,32 +17,37 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const HEADER: &str = "| job | rows | s | rows per CPU second | peak memory, MiB | peak disk, MB | misses |\n\
     | --- | ---: | ---: | ---: | ---: | ---: | ---: |";
 
-/// Runs a script on a cluster of its own. What the first `skipped` rows that come to state take is not counted; `rows` follow them.
-async fn run(args: &Args, name: &str, script: &str, (skipped, rows): (u64, u64)) -> Result<()> {
+/// Runs a script on a cluster of its own, and prints a line for each phase: a name, and how many rows come to state in it.
+async fn run(args: &Args, script: &str, phases: &[(&str, u64)]) -> Result<()> {
     let cluster = args.cluster()?;
     let pid = cluster.pid(TASK_MANAGER);
-    let (mut from, mut disk, mut misses) = ((skipped == 0).then_some((Instant::now(), cpu_seconds(pid)?, 0)), 0, 0);
+    let mut began = (Instant::now(), cpu_seconds(pid)?, 0);
     let job = args.submit(&cluster, script, &["-p", "2"])?;
     let mut ended = std::pin::pin!(ended(&cluster, &job));
-    let detail = loop {
-        if let Ok(detail) = tokio::time::timeout(LOOK_INTERVAL, &mut ended).await {
-            break detail;
-        }
-        let subtasks = keyed(&cluster)?;
-        disk = subtasks.iter().map(|subtask| subtask.disk_bytes).sum::<u64>().max(disk);
-        misses = subtasks.iter().map(|subtask| subtask.disk_misses).sum::<u64>().max(misses);
-        let taken: u64 = subtasks.iter().map(|subtask| subtask.rows_in).sum();
-        if from.is_none() && taken >= skipped {
-            from = Some((Instant::now(), cpu_seconds(pid)?, taken - skipped));
-        }
-    };
-    if let Some(failure) = detail.failures.first() {
-        bail!("{name} has failed: {:?}", failure.error);
+    let (mut end, mut disk, mut misses) = (0, 0, 0);
+    for (place, (name, rows)) in phases.iter().enumerate() {
+        let is_last = place + 1 == phases.len();
+        end += rows;
+        let taken = loop {
+            if let Ok(detail) = tokio::time::timeout(LOOK_INTERVAL, &mut ended).await {
+                ensure!(detail.failures.is_empty(), "{name} has failed: {:?}", detail.failures);
+                ensure!(is_last, "the job has ended before it was looked at");
+                break end;
+            }
+            let subtasks = keyed(&cluster)?;
+            disk = subtasks.iter().map(|subtask| subtask.disk_bytes).sum::<u64>().max(disk);
+            misses = subtasks.iter().map(|subtask| subtask.disk_misses).sum::<u64>().max(misses);
+            let taken: u64 = subtasks.iter().map(|subtask| subtask.rows_in).sum();
+            if !is_last && taken >= end {
+                break taken;
+            }
+        };
+        let now = (Instant::now(), cpu_seconds(pid)?, taken);
+        let (seconds, rate) = ((now.0 - began.0).as_secs_f64(), (now.2 - began.2) as f64 / (now.1 - began.1));
+        let (peak, disk) = (memory_mib(pid, "VmHWM")?, disk / 1_000_000);
+        println!("| {name} | {rows} | {seconds:.1} | {rate:.0} | {peak:.0} | {disk} | {misses} |");
+        began = now;
     }
-    let (started, cpu_before, unseen) = from.context("the job has ended before it was looked at")?;
-    let (seconds, rate) = (started.elapsed().as_secs_f64(), (rows - unseen) as f64 / (cpu_seconds(pid)? - cpu_before));
-    let (peak, disk) = (memory_mib(pid, "VmHWM")?, disk / 1_000_000);
-    println!("| {name} | {rows} | {seconds:.1} | {rate:.0} | {peak:.0} | {disk} | {misses} |");
     Ok(())
 }
 
@@ -69,7 +74,7 @@ pub(crate) async fn nexmark(args: &Args, queries: &[String], events: u64) -> Res
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
         let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
         let script = variables.fill(&format!("{TABLES}{text}")).replace("'10 s'", &format!("'{}'", args.checkpoints));
-        run(args, query, &script, (0, events)).await?;
+        run(args, &script, &[(query, events)]).await?;
     }
     Ok(())
 }
@@ -109,21 +114,20 @@ pub(crate) async fn operators(args: &Args, keys: u64) -> Result<()> {
     ];
     println!("{HEADER}");
     for (name, query) in queries {
-        run(args, name, &format!("{tables}{}", discarded(&query)), (0, 2 * keys)).await?;
+        run(args, &format!("{tables}{}", discarded(&query)), &[(name, 2 * keys)]).await?;
     }
     Ok(())
 }
 
-pub(crate) async fn updates(args: &Args, keys: u64, updates: u64, zipf: bool) -> Result<()> {
+pub(crate) async fn updates(args: &Args, keys: u64, updates: u64) -> Result<()> {
     // The logarithm of a key that follows Zipf's law is spread evenly.
-    let (name, random) =
-        if zipf { ("Zipf", format!("POWER({keys}, r) - 1")) } else { ("uniform", format!("r * {keys}")) };
+    let random = format!("CASE WHEN n < {} THEN r * {keys} ELSE POWER({keys}, r) - 1 END", keys + updates);
     let key = format!("CASE WHEN n < {keys} THEN n ELSE CAST({random} AS BIGINT) END");
     let query = discarded(&format!(
         "SELECT k, COUNT(*) AS c, SUM(n) AS total FROM (SELECT {key} AS k, n FROM numbers) GROUP BY k"
     ));
-    let numbers = numbers("numbers", Some(keys + updates), FULL_SPEED);
+    let numbers = numbers("numbers", Some(keys + 2 * updates), FULL_SPEED);
     let script = format!("SET 'table.optimizer.agg-phase-strategy' = 'ONE_PHASE'; {numbers}{query}");
     println!("{HEADER}");
-    run(args, &format!("{name}, {keys} keys"), &script, (keys, updates)).await
+    run(args, &script, &[("new keys", keys), ("uniform", updates), ("Zipf", updates)]).await
 }

@@ -9,6 +9,8 @@ use weir_types::key_range::KeyRange;
 const BITS_PER_KEY: usize = 12;
 /// With fewer, most are.
 const BITS_PER_KEY_MIN: usize = 2;
+/// Bits that a hash sets.
+const PROBES: i32 = 4;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -35,7 +37,7 @@ impl Filter {
     fn place(&self, hash: u64) -> (usize, u64) {
         let stretched = hash.wrapping_sub(self.first).wrapping_mul(self.stretch);
         let word = ((u128::from(stretched) * u128::from(self.made)) >> u64::BITS) as usize;
-        (word >> self.halved, (0..4).fold(0, |bits, part| bits | 1 << ((hash >> (6 * part)) % 64)))
+        (word >> self.halved, (0..PROBES).fold(0, |bits, part| bits | 1 << ((hash >> (6 * part)) % 64)))
     }
 
     #[inline]
@@ -59,7 +61,7 @@ impl Filter {
 
     /// Takes half of the memory from now on; none, if so many hashes would fill that.
     pub(super) fn halve(&mut self, keys: usize) {
-        let is_of_use = self.words.len() > 1 && self.bytes() * 8 >= 2 * keys * BITS_PER_KEY_MIN;
+        let is_of_use = self.bytes_if_halved(keys) > 0;
         let pairs = self.words.chunks(2).filter(|_| is_of_use);
         self.words = pairs.map(|pair| pair.iter().fold(0, |both, word| both | word)).collect();
         self.halved += 1;
@@ -68,6 +70,17 @@ impl Filter {
     pub(super) fn bytes(&self) -> usize {
         size_of_val(self.words.as_slice())
     }
+
+    pub(super) fn bytes_if_halved(&self, keys: usize) -> usize {
+        let is_of_use = self.words.len() > 1 && self.bytes() * 8 >= 2 * keys * BITS_PER_KEY_MIN;
+        if is_of_use { self.words.len().div_ceil(2) * size_of::<u64>() } else { 0 }
+    }
+}
+
+/// The share of absent hashes that pass a filter of so many bytes, about.
+pub(super) fn false_positives(bytes: usize, keys: usize) -> f64 {
+    let probes_per_bit = f64::from(PROBES) * keys as f64 / (8 * bytes) as f64;
+    (1.0 - (-probes_per_bit).exp()).powi(PROBES)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Code, Error, Result};
 
 use super::disk::{SpillDisk, SpillFile};
-use super::filter::Filter;
+use super::filter::{Filter, false_positives};
 use super::timers::{Timer, Timers};
 use crate::tables::varint::{Reader, put, put_signed};
 
@@ -28,6 +28,8 @@ pub(super) const ENTRY_BYTES: usize = 12;
 const TRANSFER_BYTES: usize = 128 << 10;
 /// Blocks that lie no further apart are read together.
 const GAP_BYTES: u64 = 2048;
+/// A page: the disk gives no less.
+const BYTES_AS_DEAR_AS_A_READ: f64 = 4096.0;
 
 /// When rows were given up: milliseconds since some start, and greater for each run than for those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -130,25 +132,43 @@ impl Run {
         spans
     }
 
-    fn index_bytes(&self) -> usize {
-        size_of_val(self.index.as_slice())
-    }
-
     /// Bytes of memory.
     pub(super) fn memory(&self) -> usize {
-        self.filter.bytes() + self.index_bytes()
+        self.filter.bytes() + size_of_val(self.index.as_slice())
     }
 
-    /// Takes less memory from now on, and more reading; answers whether it can.
-    pub(super) fn shrink(&mut self) -> bool {
-        let before = self.memory();
-        if self.filter.bytes() > self.index_bytes() {
-            self.filter.halve(self.keys);
-        } else {
-            self.index = self.index.iter().copied().step_by(2).collect();
-        }
-        self.memory() < before
+    /// The share of absent keys that the disk is read for.
+    pub(super) fn false_positives(&self) -> f64 {
+        false_positives(self.filter.bytes(), self.keys)
     }
+
+    /// The ways to take less memory, each with the reads that a key costs more for each byte saved. So many of the keys that are looked
+    /// for are `found` here.
+    pub(super) fn savings(&self, found: f64) -> impl Iterator<Item = (Saving, f64)> {
+        let span = self.file.entries_end as f64 / self.index.len().max(1) as f64 / BYTES_AS_DEAR_AS_A_READ;
+        let halved = self.filter.bytes_if_halved(self.keys);
+        let mistaken = false_positives(halved, self.keys) - self.false_positives();
+        let filter = (Saving::Filter, mistaken * (1.0 + span), self.filter.bytes() - halved);
+        let thinned = self.index.len() / 2 * size_of::<(u64, u64)>();
+        let index = (Saving::Index, (found + self.false_positives()) * span, thinned);
+        let possible = [filter, index].into_iter().filter(|(.., bytes)| *bytes > 0);
+        possible.map(|(saving, reads, bytes)| (saving, reads / bytes as f64))
+    }
+
+    /// Takes less memory from now on, and more reading.
+    pub(super) fn save(&mut self, saving: Saving) {
+        match saving {
+            Saving::Filter => self.filter.halve(self.keys),
+            Saving::Index => self.index = self.index.iter().copied().step_by(2).collect(),
+        }
+    }
+}
+
+/// What a run gives up half of.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Saving {
+    Filter,
+    Index,
 }
 
 /// The blocks of a part of a file, one after the other.

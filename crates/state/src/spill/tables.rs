@@ -5,6 +5,7 @@
 
 mod load;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashSet;
@@ -23,6 +24,8 @@ pub use load::{Loaded, key_too_large};
 
 /// Runs of one level that are merged. The more, the less is written again, and the more filters are asked for a key.
 const FAN_OUT: usize = 8;
+/// A filter that more of the absent keys pass is as good as none.
+const FALSE_POSITIVES_MAX: f64 = 0.25;
 
 /// Which tables of an operator are spilled together, and how they are used.
 #[derive(Clone, Copy, Debug, Default)]
@@ -180,16 +183,30 @@ impl SpilledTables {
         Stamp(now_ms.saturating_sub(*self.origin_ms.get_or_insert(now_ms)).max(0).unsigned_abs())
     }
 
-    /// Has the runs that take most give up memory, until all fit.
+    /// Has runs give up memory until all fit, first where that leads to the fewest reads. So small runs keep their filters longest
+    /// (Dayan, Athanassoulis and Idreos, "Monkey: Optimal Navigable Key-Value Store", 2017).
     fn shrink(&mut self, bytes_max: usize) {
-        while self.index_bytes() > bytes_max
-            && self.runs.iter_mut().max_by_key(|run| run.memory()).is_some_and(Run::shrink)
-        {}
+        let keys = self.runs.iter().map(|run| run.keys).sum::<usize>() as f64;
+        while self.index_bytes() > bytes_max {
+            let savings = self.runs.iter().enumerate().flat_map(|(place, run)| {
+                run.savings(run.keys as f64 / keys).map(move |(saving, price)| (place, saving, price))
+            });
+            let Some((place, saving, _)) = savings.min_by(|one, other| one.2.total_cmp(&other.2)) else { return };
+            self.runs[place].save(saving);
+        }
+    }
+
+    /// The oldest runs, up to the last one that is read for most keys, if those behind the first are worth writing it again.
+    fn unfiltered(&self) -> Option<Range<usize>> {
+        let last = self.runs.iter().rposition(|run| run.false_positives() > FALSE_POSITIVES_MAX)?;
+        let newer: u64 = self.runs[1..=last].iter().map(|run| run.file.entries_end).sum();
+        (newer * FAN_OUT as u64 > self.runs[0].file.entries_end).then_some(0..last + 1)
     }
 
     /// The runs that are to become one, if any are; no other merge may be under way.
     ///
     /// - All, if half of them is replaced, or if rows have outlived their time twice over. So they take at most twice what they must.
+    /// - Else those that memory has no filters for. So a key costs one or two reads, however many there are.
     /// - Else those of a level that has [`FAN_OUT`]. So a key is written a logarithmic number of times, and looked for in as few runs.
     pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
         let (now, lifetime_ms) = (self.stamp_of(now_ms), self.layout.lifetime_ms.unwrap_or(u64::MAX));
@@ -197,6 +214,8 @@ impl SpilledTables {
         let is_stale = oldest.is_some_and(|oldest| oldest.0.saturating_add(lifetime_ms.saturating_mul(2)) < now.0);
         let (places, level) = if is_stale || self.garbage_bytes > self.live_bytes() {
             (0..self.runs.len(), self.runs.first()?.level)
+        } else if let Some(places) = self.unfiltered() {
+            (places, self.runs[0].level)
         } else {
             let mut end = self.runs.len();
             self.runs.chunk_by(|one, other| one.level == other.level).rev().find_map(|runs| {
@@ -265,6 +284,12 @@ impl SpilledTables {
     /// Nothing is on the disk any more, and nothing is known of what was.
     pub fn clear(&mut self) {
         *self = Self::new(Arc::clone(&self.disk), self.range, self.layout);
+    }
+
+    /// How often a run would be read for these hashes.
+    #[cfg(test)]
+    pub(super) fn reads(&self, hashes: &[u64]) -> usize {
+        self.runs.iter().map(|run| hashes.iter().filter(|hash| run.filter.may_have(**hash)).count()).sum()
     }
 
     /// Changes a byte of the oldest run.

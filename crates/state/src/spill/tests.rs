@@ -197,6 +197,22 @@ fn runs_stay_few_and_take_at_most_twice_what_counts() {
 }
 
 #[test]
+fn a_new_key_costs_less_than_two_reads_where_memory_has_two_bits_a_key() {
+    let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+    let limits = Limits { index: 63_000 * 2 / 8, ..LIMITS };
+    for round in 0..63 {
+        tables.evict(&mut evicted(&one_text_each(round * 1000..(round + 1) * 1000, 8), 0), limits).unwrap();
+        while let Some(merge) = tables.merge_due(0, limits) {
+            tables.adopt(merge.run(&|| true).unwrap(), limits);
+        }
+    }
+    assert!(tables.index_bytes() <= limits.index);
+    let reads = tables.reads(&keys(100_000..101_000).1);
+    assert!(reads < 2000, "{reads} in {} runs", tables.runs());
+    assert_eq!(rows_of(tables.load(&keys(31_990..32_010).1, limits).unwrap()), one_text_each(31_990..32_010, 8));
+}
+
+#[test]
 fn rows_that_have_outlived_their_time_leave_the_disk_unless_they_wait() {
     let (mut tables, _, _directory) = tables(Layout { lifetime_ms: Some(100), ..Layout::default() }, u64::MAX);
     let mut first = evicted(&one_text_each(0..3, 1), 5_000);
