@@ -3,12 +3,9 @@
 
 use std::time::Instant;
 
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::json;
-use serde_json::value::RawValue;
 use weir_service::report;
-use weir_store_client::MAX_BLOCK_BYTES;
-use weir_store_client::{Producer, ProducerOptions, StoreClient};
+use weir_store_client::{MAX_BLOCK_BYTES, Producer, ProducerOptions, StoreClient, json_member};
 use weir_types::store::StreamOptions;
 use weir_types::stream::StreamName;
 use weir_types::{Code, Error, Result};
@@ -118,82 +115,20 @@ impl Record {
     /// # Errors
     /// `MALFORMED_RECORD` naming the line, which is the `number`th.
     pub(crate) fn of_object(line: Vec<u8>, key: Option<&str>, number: u64) -> Result<Self> {
-        let found = match simdutf8::basic::from_utf8(&line) {
-            Ok(text) => Member(key).of(serde_json::Deserializer::from_str(text)),
-            // The parser says where.
-            Err(_) => serde_json::from_slice::<&RawValue>(&line).map(|_| None),
-        };
-        let found = found.map_err(|error| {
+        let found = json_member(&line, key).map_err(|error| {
             // The parser's own line is always the first: only the column says something.
             let text = error.to_string();
             let why = text.split(" at line ").next().unwrap_or(&text);
             malformed(number, &format!("column {}: {why}", error.column()))
         })?;
         let text = |field: &str| -> Result<String> {
-            let value = found.ok_or_else(|| malformed(number, &format!("it has no field {field:?}")))?.get();
+            let value = found.ok_or_else(|| malformed(number, &format!("it has no field {field:?}")))?;
             // What is no string is taken as it is written: a number has many digits, or a zero at its end.
             let string = value.starts_with('"').then(|| serde_json::from_str(value).ok()).flatten();
             Ok(string.unwrap_or_else(|| value.to_owned()))
         };
         let key = key.map(text).transpose()?;
         Ok(Self { key, line })
-    }
-}
-
-/// Goes through an object, and keeps nothing but the last value of the member with this name.
-#[derive(Clone, Copy)]
-struct Member<'a>(Option<&'a str>);
-
-impl Member<'_> {
-    fn of<'de>(
-        self,
-        mut text: serde_json::Deserializer<serde_json::de::StrRead<'de>>,
-    ) -> serde_json::Result<Option<&'de RawValue>> {
-        let found = text.deserialize_map(self)?;
-        text.end().map(|()| found)
-    }
-}
-
-impl<'de> Visitor<'de> for Member<'_> {
-    type Value = Option<&'de RawValue>;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a map")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
-        while let Some(is_wanted) = members.next_key_seed(IsNamed(self.0))? {
-            if is_wanted {
-                found = Some(members.next_value()?);
-            } else {
-                members.next_value::<IgnoredAny>()?;
-            }
-        }
-        Ok(found)
-    }
-}
-
-/// Compares a member's name, without a copy of it.
-struct IsNamed<'a>(Option<&'a str>);
-
-impl<'de> DeserializeSeed<'de> for IsNamed<'_> {
-    type Value = bool;
-
-    fn deserialize<D: Deserializer<'de>>(self, name: D) -> Result<bool, D::Error> {
-        name.deserialize_str(self)
-    }
-}
-
-impl Visitor<'_> for IsNamed<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_str<E>(self, name: &str) -> Result<bool, E> {
-        Ok(self.0 == Some(name))
     }
 }
 
