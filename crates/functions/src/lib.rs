@@ -7,6 +7,7 @@ pub mod calendar;
 pub mod codec;
 pub mod definition;
 pub mod failure;
+pub mod nulls;
 pub mod pattern;
 pub mod registry;
 pub mod scan;

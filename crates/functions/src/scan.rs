@@ -3,33 +3,86 @@
 use wide::u8x16;
 
 const WIDTH: usize = 16;
+/// Bytes that are looked at without a branch: where a text ends, the processor mostly guesses wrong.
+const WINDOW: usize = 64;
+/// So many digits are always an `i64`.
+const DIGITS_MAX: usize = 18;
+
+#[inline(always)]
+fn marks<const N: usize>(block: &[u8; WIDTH], wanted: [u8; N]) -> u64 {
+    let block = u8x16::from_array(*block);
+    wanted.iter().fold(u8x16::splat(0), |marks, byte| marks | block.simd_eq(u8x16::splat(*byte))).to_bitmask().into()
+}
+
+/// A bit for each of the [`WINDOW`] bytes from a place within the text on, set for the wanted ones.
+#[inline(always)]
+fn window<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> u64 {
+    // At the end of the text a window, or a block, overlaps what comes before it.
+    if let Some(last) = text.len().checked_sub(WINDOW)
+        && let Some(window) = text[from.min(last)..].first_chunk::<WINDOW>()
+    {
+        let blocks = window.as_chunks().0.iter().enumerate();
+        let found = blocks.fold(0, |found, (place, block)| found | marks(block, wanted) << (place * WIDTH));
+        return found >> (from - from.min(last));
+    }
+    let Some(last) = text.len().checked_sub(WIDTH) else {
+        return text[from..].iter().rev().fold(0, |found, byte| found << 1 | u64::from(wanted.contains(byte)));
+    };
+    let block = |at: usize| text[at..].first_chunk().map_or(0, |block| marks(block, wanted) << at);
+    (0..WINDOW / WIDTH).fold(0, |found, place| found | block(last.min(place * WIDTH))) >> from
+}
 
 /// Where the first of these bytes is, from a place on.
 #[inline(always)]
 pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option<usize> {
-    let marks = |block: &[u8; WIDTH]| {
-        let block = u8x16::from_array(*block);
-        wanted.iter().fold(u8x16::splat(0), |marks, byte| marks | block.simd_eq(u8x16::splat(*byte))).to_bitmask()
-    };
-    let (mut rest, mut at) = (text.get(from..)?, from);
-    while let Some((block, behind)) = rest.split_first_chunk() {
-        let found = marks(block);
+    let mut at = from;
+    if let Some(block) = text.get(from..)?.first_chunk() {
+        let found = marks(block, wanted);
+        if found != 0 {
+            return Some(from + found.trailing_zeros() as usize);
+        }
+        at += WIDTH;
+    }
+    while at < text.len() {
+        let found = window(text, at, wanted);
         if found != 0 {
             return Some(at + found.trailing_zeros() as usize);
         }
-        (rest, at) = (behind, at + WIDTH);
+        at += WINDOW;
     }
-    // The last block overlaps what was seen.
-    let Some(block) = text.last_chunk() else {
-        return rest.iter().position(|byte| wanted.contains(byte)).map(|place| at + place);
-    };
-    let found = marks(block) >> (WIDTH - rest.len());
-    (found != 0).then(|| at + found.trailing_zeros() as usize)
+    None
+}
+
+/// Every place of a byte.
+#[inline(always)]
+pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {
+    let (mut found, mut next) = (0_u64, 0);
+    std::iter::from_fn(move || {
+        while found == 0 {
+            found = (next < text.len()).then(|| window(text, next, [wanted]))?;
+            next += WINDOW;
+        }
+        let place = next - WINDOW + found.trailing_zeros() as usize;
+        found &= found - 1;
+        Some(place)
+    })
+}
+
+/// The integer of few digits that a text begins with, and its length. A digit may follow it.
+#[inline(always)]
+pub fn integer(text: &[u8]) -> Option<(i64, usize)> {
+    let sign = usize::from(text.first() == Some(&b'-'));
+    let (value, mut count) = text[sign..].first_chunk().map_or((0, 0), |bytes| digits(*bytes));
+    let mut value = value as i64;
+    while let Some(digit) = text.get(sign + count).filter(|byte| byte.is_ascii_digit() && count < DIGITS_MAX) {
+        (value, count) = (value * 10 + i64::from(digit - b'0'), count + 1);
+    }
+    (count > 0).then_some((if sign == 1 { -value } else { value }, sign + count))
 }
 
 /// The number that up to eight digits at the beginning of these bytes make, and how many they are.
 #[inline(always)]
-pub fn digits(bytes: [u8; 8]) -> (u64, usize) {
+fn digits(bytes: [u8; 8]) -> (u64, usize) {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let values = u64::from_le_bytes(bytes) ^ (ONES * b'0' as u64);
     // A carry only spoils bytes behind one that is no digit.
@@ -49,9 +102,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_first_wanted_byte_is_found(text in "[a-zé]{0,40}[ -~é]{0,40}", from in 0_usize..90) {
+        fn the_first_wanted_byte_is_found(text in "[a-zé]{0,100}[ -~é]{0,100}", from in 0_usize..210) {
             let plain = text.bytes().enumerate().skip(from).find(|(_, byte)| matches!(byte, b'"' | b'\\' | b'0'));
             prop_assert_eq!(find(text.as_bytes(), from, [b'"', b'\\', b'0']), plain.map(|(place, _)| place));
+        }
+
+        #[test]
+        fn every_place_is_found(text in "[a-c/é]{0,200}") {
+            let plain: Vec<usize> = text.match_indices('/').map(|(place, _)| place).collect();
+            prop_assert_eq!(places(text.as_bytes(), b'/').collect::<Vec<_>>(), plain);
         }
 
         #[test]

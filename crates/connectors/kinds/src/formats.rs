@@ -116,6 +116,11 @@ pub static CSV: Format = Format {
                 "stands before a character that is to be taken as it is; default none",
             ),
             OptionSpec::optional(
+                "csv.array-element-delimiter",
+                OptionKind::Text,
+                "one character between the parts of an ARRAY or a ROW; default ';'",
+            ),
+            OptionSpec::optional(
                 "csv.allow-comments",
                 OptionKind::Boolean,
                 "lines that begin with # are no records; default false",

@@ -11,9 +11,10 @@ use weir_types::{Code, Error, Result};
 use crate::format::RECORD_BYTES_MAX;
 use crate::format::csv_fields::Marks;
 
-/// Bytes of records in a chunk, about.
+/// Bytes of records in a batch, about.
 pub(super) const CHUNK_BYTES: usize = 512 << 10;
-const READ_BYTES: usize = 64 << 10;
+/// Read at once: it fits into the cache of a core, beside the columns that come of it.
+const READ_BYTES: usize = 128 << 10;
 
 /// Some records of a file, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -28,6 +29,13 @@ pub(super) struct Chunk {
 impl Chunk {
     pub(super) fn records(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.records.iter().map(|(start, end, _)| &self.bytes[*start..*end])
+    }
+
+    /// The same for lines, as texts, if all of them are UTF-8.
+    pub(super) fn texts(&self) -> Option<impl Iterator<Item = &str>> {
+        let (first, last) = (self.records.first()?.0, self.records.last()?.1);
+        let text = simdutf8::basic::from_utf8(&self.bytes[first..last]).ok()?;
+        Some(self.records.iter().map(move |(start, end, _)| &text[start - first..end - first]))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -78,8 +86,8 @@ pub(super) struct RecordReader<R> {
     /// It is told when the lines before it have been counted.
     failure: Option<std::io::Error>,
     framing: Framing,
-    /// Read, not cut yet: `buffer[start..]`, of which `buffer[..seen]` was looked at.
-    buffer: Vec<u8>,
+    /// The last records. Behind them, from `start` on, lie bytes that are not cut yet, and were looked at up to `seen`.
+    chunk: Chunk,
     start: usize,
     seen: usize,
     state: State,
@@ -104,7 +112,7 @@ impl<R: Read> RecordReader<R> {
             read_bytes: READ_BYTES,
             failure: None,
             framing,
-            buffer: Vec::new(),
+            chunk: Chunk::default(),
             start: 0,
             seen: 0,
             state: State::LineStart,
@@ -123,24 +131,24 @@ impl<R: Read> RecordReader<R> {
         self.skip += records;
     }
 
-    /// The next records, at most `records_max`; none at the end.
+    /// The next records, at most `records_max` and no more than one reading brings; none at the end.
     ///
     /// # Errors
     /// `IO` if the bytes cannot be read, `MALFORMED_RECORD` for a record of monstrous length.
-    pub(super) fn next_chunk(&mut self, records_max: usize) -> Result<Option<Chunk>> {
+    pub(super) fn next_chunk(&mut self, records_max: usize) -> Result<Option<&Chunk>> {
         if !self.begun {
             self.find_line_end()?;
             self.begun = true;
         }
-        let mut chunk = Chunk::default();
+        self.chunk.records.clear();
         let (has_comments, has_empty) = match self.framing {
             Framing::Lines { has_empty } => (false, has_empty),
             Framing::Csv { marks, has_empty } => (marks.has_comments, has_empty),
         };
-        while chunk.len() < records_max && (chunk.len() == 0 || self.start < CHUNK_BYTES) {
+        while self.chunk.len() < records_max {
             let line = self.start_line;
             if let Some((start, end)) = self.cut() {
-                let record = &self.buffer[start..end];
+                let record = &self.chunk.bytes[start..end];
                 if (record.is_empty() && !has_empty) || (has_comments && record.first() == Some(&b'#')) {
                     continue;
                 }
@@ -148,37 +156,29 @@ impl<R: Read> RecordReader<R> {
                     self.skip -= 1;
                     continue;
                 }
-                chunk.records.push((start, end, line));
-            } else if self.ended {
+                self.chunk.records.push((start, end, line));
+            } else if self.ended || self.chunk.len() > 0 {
                 break;
             } else {
-                if chunk.len() == 0 {
-                    self.drop_read();
-                }
+                self.drop_read();
                 self.fill()?;
             }
         }
-        if chunk.len() == 0 {
-            return Ok(None);
-        }
-        // The records stay where they were read to; what follows them moves.
-        let mut rest = Vec::with_capacity(CHUNK_BYTES + READ_BYTES);
-        rest.extend_from_slice(&self.buffer[self.start..]);
-        chunk.bytes = std::mem::replace(&mut self.buffer, rest);
-        (self.seen, self.start) = (self.seen - self.start, 0);
-        Ok(Some(chunk))
+        Ok(Some(&self.chunk).filter(|chunk| chunk.len() > 0))
     }
 
     /// Forgets what was cut off.
     fn drop_read(&mut self) {
-        self.buffer.drain(..self.start);
+        self.chunk.bytes.drain(..self.start);
         (self.seen, self.start) = (self.seen - self.start, 0);
     }
 
     /// Looks at how the first line ends.
     fn find_line_end(&mut self) -> Result<()> {
         loop {
-            match memchr::memchr2(b'\n', b'\r', &self.buffer).map(|end| (self.buffer[end], self.buffer.get(end + 1))) {
+            match memchr::memchr2(b'\n', b'\r', &self.chunk.bytes)
+                .map(|end| (self.chunk.bytes[end], self.chunk.bytes.get(end + 1)))
+            {
                 Some((b'\r', Some(next))) if *next != b'\n' => self.line_end = b'\r',
                 Some((b'\r', None)) | None if !self.ended => {
                     self.fill()?;
@@ -192,9 +192,10 @@ impl<R: Read> RecordReader<R> {
     }
 
     /// Cuts off the next line, or record, that is complete. Returns its place in the buffer without its line break.
+    #[inline(always)]
     fn cut(&mut self) -> Option<(usize, usize)> {
         if self.after_return {
-            let next = self.buffer.get(self.start);
+            let next = self.chunk.bytes.get(self.start);
             if next.is_none() && !self.ended {
                 return None;
             }
@@ -203,7 +204,7 @@ impl<R: Read> RecordReader<R> {
         }
         let end = match self.framing {
             Framing::Lines { .. } => {
-                memchr::memchr(self.line_end, &self.buffer[self.seen..]).map(|place| self.seen + place)
+                memchr::memchr(self.line_end, &self.chunk.bytes[self.seen..]).map(|place| self.seen + place)
             }
             Framing::Csv { marks, .. } => self.csv_end(marks),
         };
@@ -213,19 +214,21 @@ impl<R: Read> RecordReader<R> {
                 (end, end + 1)
             }
             // The last line may lack its line break.
-            None if self.ended && self.start < self.buffer.len() => (self.buffer.len(), self.buffer.len()),
+            None if self.ended && self.start < self.chunk.bytes.len() => {
+                (self.chunk.bytes.len(), self.chunk.bytes.len())
+            }
             None => {
-                self.seen = self.buffer.len();
+                self.seen = self.chunk.bytes.len();
                 return None;
             }
         };
         let start = self.start;
         (self.start, self.seen, self.start_line) = (next, next, self.seen_line);
         if matches!(self.framing, Framing::Csv { .. }) {
-            self.after_return = self.buffer.get(end) == Some(&b'\r');
+            self.after_return = self.chunk.bytes.get(end) == Some(&b'\r');
             return Some((start, end));
         }
-        let has_return = end > start && self.buffer[end - 1] == b'\r';
+        let has_return = end > start && self.chunk.bytes[end - 1] == b'\r';
         Some((start, if has_return { end - 1 } else { end }))
     }
 
@@ -236,12 +239,13 @@ impl<R: Read> RecordReader<R> {
         loop {
             // Between the bytes that could hold a line break, or are one, only the last one counts: whether it ends a field.
             if matches!(self.state, State::FieldStart | State::Plain | State::Quoted | State::Comment) {
-                let next = scan::find(&self.buffer, at, [b'\n', b'\r', quote, escape]).unwrap_or(self.buffer.len());
+                let next =
+                    scan::find(&self.chunk.bytes, at, [b'\n', b'\r', quote, escape]).unwrap_or(self.chunk.bytes.len());
                 if next > at {
-                    (self.state, at) = (self.state.after(self.buffer[next - 1], marks), next);
+                    (self.state, at) = (self.state.after(self.chunk.bytes[next - 1], marks), next);
                 }
             }
-            let byte = *self.buffer.get(at)?;
+            let byte = *self.chunk.bytes.get(at)?;
             self.state = self.state.after(byte, marks);
             if matches!(byte, b'\n' | b'\r') && self.state == State::LineStart {
                 return Some(at);
@@ -252,7 +256,7 @@ impl<R: Read> RecordReader<R> {
     }
 
     fn fill(&mut self) -> Result<()> {
-        let length = self.buffer.len();
+        let length = self.chunk.bytes.len();
         if length - self.start > RECORD_BYTES_MAX {
             return Err(Error::new(
                 Code::MalformedRecord,
@@ -264,11 +268,11 @@ impl<R: Read> RecordReader<R> {
         // Into memory as it is: setting it to zero first would cost a fifth of reading JSON.
         let read = match self.failure.take() {
             Some(error) => Err(error),
-            None => self.input.by_ref().take(self.read_bytes as u64).read_to_end(&mut self.buffer),
+            None => self.input.by_ref().take(self.read_bytes as u64).read_to_end(&mut self.chunk.bytes),
         };
         match read {
             Ok(read) => self.ended = read == 0,
-            Err(error) if self.buffer.len() > length => self.failure = Some(error),
+            Err(error) if self.chunk.bytes.len() > length => self.failure = Some(error),
             Err(error) => return Err(Error::io(format!("cannot read on at line {}", self.seen_line), &error)),
         }
         Ok(())

@@ -17,6 +17,9 @@ mod sink;
 mod source;
 #[cfg(test)]
 mod tests;
+mod texts;
+
+use std::path::Path;
 
 use async_trait::async_trait;
 use weir_dataflow::lookup::LookupContext;
@@ -56,6 +59,10 @@ fn failed(error: impl std::fmt::Display) -> Error {
     Error::internal("rows do not fit their table").with_detail(error.to_string())
 }
 
+fn in_file(path: &Path, error: Error) -> Error {
+    Error { message: format!("{}: {}", path.display(), error.message), ..error }
+}
+
 /// How a table's files are read.
 #[derive(Clone, Copy, Debug)]
 enum Reading {
@@ -65,6 +72,8 @@ enum Reading {
     Delimited,
     /// Containers of Avro.
     Blocks,
+    /// Columns of Parquet.
+    RowGroups,
 }
 
 impl Reading {
@@ -77,6 +86,7 @@ impl Reading {
                 Self::Texts(framing, options.ignore_first_line.then_some(options.marks))
             }
             "avro" => Self::Blocks,
+            "parquet" => Self::RowGroups,
             // An empty text is one, too.
             name if format::is_text(spec) => Self::Texts(Framing::Lines { has_empty: name == "raw" }, None),
             _ => Self::Delimited,

@@ -1,34 +1,35 @@
 //! Reads files, one after the other: a file is a split, its position counts records.
 //!
-//! Bytes are read, decompressed and cut into records in a thread of the file's own, at most [`CHUNKS_AHEAD`] chunks ahead; the
-//! compute thread only decodes. Going on from a position reads the file from its beginning and passes over what comes before.
+//! Bytes are read, decompressed and cut into records in a thread of the file's own, at most [`CHUNKS_AHEAD`] chunks ahead. It decodes
+//! lines and Parquet too; the compute thread decodes the other formats, whose schemas may have to be waited for. Going on from a position reads the file from its beginning and passes over what comes before.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 use weir_connector_control::bounds::Bounds;
 use weir_connector_kinds::filesystem as kind;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
+use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
-use super::lines::{Chunk, Framing, RecordReader};
+use super::lines::Chunk;
 use super::metadata::Metadata;
-use super::{Reading, binary, input};
-use crate::format::csv_fields::Marks;
+use super::texts::Texts;
+use super::{Reading, binary, in_file, input};
 use crate::format::layout::Layout;
 use crate::format::rows::{Decoded, Decoder};
-use crate::format::{self, csv, parquet};
+use crate::format::{self, parquet};
 use crate::thread;
 
-/// Chunks that wait to be decoded.
+/// Chunks that wait to be taken.
 const CHUNKS_AHEAD: usize = 2;
 
 /// Reads the files of its splits.
@@ -36,8 +37,11 @@ pub(super) struct FilesystemSource {
     table: String,
     root: PathBuf,
     bounds: Bounds,
-    /// How files are cut into records, and how these are decoded; none: they are of Parquet, and their thread makes rows.
-    records: Option<(Reading, Decoder)>,
+    reading: Reading,
+    /// For the records that the threads of files hand over; none for Parquet.
+    decoder: Option<Decoder>,
+    connector: ConnectorSpec,
+    io: Handle,
     metadata: Metadata,
     layout: Layout,
     batch_rows: usize,
@@ -84,7 +88,8 @@ struct Open {
 /// What a file's thread hands over.
 enum Read {
     Records(Chunk),
-    Rows(RecordBatch),
+    /// The rows of so many records.
+    Rows(Decoded, usize),
 }
 
 impl FilesystemSource {
@@ -92,22 +97,23 @@ impl FilesystemSource {
         let SourceContext { spec, splits, batch_rows, io, .. } = context;
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
         let files = splits.iter().map(SplitFile::new).collect::<Result<Vec<_>>>()?;
-        let records = match format::name(&spec.connector) {
-            "parquet" => None,
-            _ => Some((
-                Reading::new(&spec.connector, layout.physical.fields().len())?,
-                format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?,
-            )),
+        let reading = Reading::new(&spec.connector, layout.physical.fields().len())?;
+        let decoder = match reading {
+            Reading::RowGroups => None,
+            _ => Some(format::file_decoder(&spec.connector, Arc::clone(&layout.physical), &io)?),
         };
         Ok(Self {
             root: PathBuf::from(kind::path(&spec.connector)?),
             bounds: Bounds::of(&spec.connector),
             metadata: Metadata::new(&spec)?,
-            records,
+            reading,
+            decoder,
+            io,
             news: files.iter().enumerate().map(|(split, file)| file.news(split)).collect(),
             files,
             is_monitored: kind::monitor_interval(&spec.connector).is_some(),
             table: spec.table,
+            connector: spec.connector,
             layout,
             batch_rows: batch_rows.max(1),
             current: None,
@@ -120,28 +126,35 @@ impl FilesystemSource {
         let file = &self.files[split];
         let path = if self.root.is_dir() { self.root.join(&file.relative) } else { self.root.clone() };
         self.bounds.check(&path)?;
-        let names: Vec<String> = self.layout.physical.fields().iter().map(|field| field.name().clone()).collect();
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         if !self.metadata.is_wanted(&path, &file.relative) {
             // Without a sender, it is at its end.
             return Ok(Open { split, path, chunks, chunk: None });
         }
         let (theirs, position, end, records_max) = (path.clone(), file.position, file.end, self.batch_rows);
-        let (reading, columns) =
-            (self.records.as_ref().map(|(reading, _)| *reading), Arc::clone(&self.layout.physical));
+        let (reading, columns) = (self.reading, Arc::clone(&self.layout.physical));
+        let (connector, io) = (self.connector.clone(), self.io.clone());
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
         let (table, root) = (self.table.clone(), self.root.clone());
         thread::spawn("file", move || {
             let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
+            let take_rows = |rows, records| sender.blocking_send(Ok(Read::Rows(rows, records))).is_ok();
             let read = match reading {
-                Some(Reading::Texts(framing, header)) => {
-                    let header = header.map(|marks| (marks, names));
-                    read_file(&theirs, (framing, header), position, records_max, take)
+                Reading::Texts(framing, header) => {
+                    let names = columns.fields().iter().map(|field| field.name().clone()).collect();
+                    format::file_decoder(&connector, columns, &io).and_then(|decoder| {
+                        Texts { framing, header, columns: names, decoder }.read(
+                            &theirs,
+                            position,
+                            records_max,
+                            take_rows,
+                        )
+                    })
                 }
-                Some(Reading::Blocks) => binary::read_blocks(&theirs, (position, end), records_max, take),
-                Some(Reading::Delimited) => binary::read_delimited(&theirs, position, records_max, take),
-                None => read_parquet(&theirs, columns, position, records_max, &sender),
+                Reading::Blocks => binary::read_blocks(&theirs, (position, end), records_max, take),
+                Reading::Delimited => binary::read_delimited(&theirs, position, records_max, take),
+                Reading::RowGroups => read_parquet(&theirs, columns, position, records_max, take_rows),
             };
             let read = match read {
                 Err(missing) if may_be_gone && missing.code == Code::NotFound => {
@@ -159,13 +172,17 @@ impl FilesystemSource {
 
     fn rows(&mut self, split: usize, path: &Path, read: Read) -> Result<SourceEvent> {
         let position = self.files[split].position;
-        let (next_offset, rows, ops) = match read {
-            Read::Rows(rows) => (position + rows.num_rows() as u64, rows, None),
-            Read::Records(chunk) => {
-                let Decoded { rows, ops, .. } = self.decode(path, &chunk)?;
-                (chunk.next.unwrap_or(position + chunk.len() as u64), rows, ops)
-            }
+        let (next_offset, decoded) = match read {
+            Read::Rows(decoded, records) => (position + records as u64, decoded),
+            Read::Records(chunk) => (chunk.next.unwrap_or(position + chunk.len() as u64), self.decode(path, &chunk)?),
         };
+        decoded.count_losses(&self.table);
+        if decoded.skipped > 0 {
+            self.skipped += decoded.skipped as u64;
+            let (skipped, total) = (decoded.skipped, self.skipped);
+            warn!(table = %self.table, file = %path.display(), skipped, total, "malformed records skipped");
+        }
+        let Decoded { rows, ops, .. } = decoded;
         let (count, relative) = (rows.num_rows(), &self.files[split].relative);
         let rows = self.layout.assemble(&rows, |key, _| self.metadata.column(key, (path, relative), count))?;
         self.files[split].position = next_offset;
@@ -173,22 +190,14 @@ impl FilesystemSource {
     }
 
     fn decode(&mut self, path: &Path, chunk: &Chunk) -> Result<Decoded> {
-        let Some((reading, decoder)) = &mut self.records else { return Err(Error::internal("Parquet has no records")) };
-        let records: Vec<&[u8]> = chunk.records().collect();
-        let place = |index: usize| match (*reading, chunk.line(index)) {
-            (Reading::Texts(..), line) => format!("{}:{line}", path.display()),
-            (Reading::Delimited, number) => format!("record {number} of {}", path.display()),
+        let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no records")) };
+        let place = |index: usize| match (self.reading, chunk.line(index)) {
             (Reading::Blocks, 0) => format!("the schema of {}", path.display()),
             (Reading::Blocks, at) => format!("the block at byte {at} of {}", path.display()),
+            (_, number) => format!("record {number} of {}", path.display()),
         };
-        let decoded = decoder.decode(&records, place)?;
-        decoded.count_losses(&self.table);
-        if decoded.skipped > 0 {
-            self.skipped += decoded.skipped as u64;
-            let (skipped, total) = (decoded.skipped, self.skipped);
-            warn!(table = %self.table, file = %path.display(), skipped, total, "malformed records skipped");
-        }
-        Ok(decoded)
+        decoder.append(chunk.records(), place)?;
+        decoder.finish()
     }
 }
 
@@ -212,7 +221,7 @@ impl Source for FilesystemSource {
             if open.chunk.is_none() {
                 open.chunk = open.chunks.recv().await.transpose()?;
             }
-            if let (Some(Read::Records(chunk)), Some((_, decoder))) = (&open.chunk, &mut self.records) {
+            if let (Some(Read::Records(chunk)), Some(decoder)) = (&open.chunk, &mut self.decoder) {
                 decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
             }
             match open.chunk.take() {
@@ -260,49 +269,21 @@ fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()
     Ok(())
 }
 
-/// Reads a file to its end, or until nobody listens any more.
-fn read_file(
-    path: &Path,
-    (framing, header): (Framing, Option<(Marks, Vec<String>)>),
-    skip: u64,
-    records_max: usize,
-    take: impl Fn(Chunk) -> bool,
-) -> Result<()> {
-    let in_file = |error| in_file(path, error);
-    let input = input::open(path)?;
-    let mut reader = RecordReader::new(input, framing, 0);
-    if let Some((marks, columns)) = header
-        && let Some(first) = reader.next_chunk(1).map_err(in_file)?
-    {
-        first.records().try_for_each(|header| csv::check_header(marks, header, &columns)).map_err(in_file)?;
-    }
-    reader.pass(skip);
-    while let Some(chunk) = reader.next_chunk(records_max).map_err(in_file)? {
-        if !take(chunk) {
-            return Ok(());
-        }
-    }
-    Ok(())
-}
-
-/// The same for a file of Parquet.
+/// Reads a file of Parquet to its end, or until no more is wanted.
 fn read_parquet(
     path: &Path,
     columns: SchemaRef,
     skip: u64,
     rows_max: usize,
-    sender: &mpsc::Sender<Result<Read>>,
+    take: impl Fn(Decoded, usize) -> bool,
 ) -> Result<()> {
     let in_file = |error| in_file(path, error);
     let mut reader = parquet::read::Reader::open(input::file(path)?, columns, skip, rows_max).map_err(in_file)?;
     while let Some(rows) = reader.next().map_err(in_file)? {
-        if sender.blocking_send(Ok(Read::Rows(rows))).is_err() {
+        let count = rows.num_rows();
+        if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0 }, count) {
             break;
         }
     }
     Ok(())
-}
-
-fn in_file(path: &Path, error: Error) -> Error {
-    Error { message: format!("{}: {}", path.display(), error.message), ..error }
 }

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use arrow::array::builder::NullBufferBuilder;
 use arrow::array::{
     ArrayData, ArrayRef, BinaryArray, BooleanArray, BooleanBufferBuilder, Decimal128Array, ListArray, MapArray,
     StringArray, StructArray, make_array,
 };
 use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer};
 use arrow_schema::{ArrowError, DataType, FieldRef, Fields, TimeUnit};
+use weir_functions::nulls::NullsBuilder;
 use weir_functions::types;
 
 use super::json_text::{Cursor, Expected};
@@ -37,9 +37,11 @@ pub(super) enum Written {
 /// Some values of one column, which may grow by one or lose the last ones.
 pub(super) struct Column {
     field: FieldRef,
-    nulls: NullBufferBuilder,
+    nulls: NullsBuilder,
     pub(super) values: Values,
     written: Written,
+    /// That of the last timestamp.
+    minute: times::Minute,
 }
 
 pub(super) enum Values {
@@ -96,7 +98,13 @@ impl Column {
             },
             _ => Values::Texts(Vec::new(), vec![0]),
         };
-        Self { field: Arc::clone(field), nulls: NullBufferBuilder::new(0), values, written: Written::default() }
+        Self {
+            field: Arc::clone(field),
+            nulls: NullsBuilder::default(),
+            values,
+            written: Written::default(),
+            minute: times::Minute::default(),
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -115,13 +123,19 @@ impl Column {
         self.nulls.len()
     }
 
+    /// Whether it holds plain integers.
+    #[inline(always)]
+    pub(super) fn is_integer(&self) -> bool {
+        matches!(self.values, Values::Integers(_, Count::Ones(_)))
+    }
+
     /// Whether it holds texts, which take anything as it is written.
     pub(super) fn is_text(&self) -> bool {
         matches!(self.values, Values::Texts(..))
     }
 
     pub(super) fn is_null(&self, row: usize) -> bool {
-        !self.nulls.is_valid(row)
+        self.nulls.is_null(row)
     }
 
     /// Says how its values are written, and those within it.
@@ -146,13 +160,16 @@ impl Column {
 
     fn push_parsed(&mut self, text: &str) -> bool {
         let fits = match (&mut self.values, self.field.data_type()) {
-            (Values::Integers(values, count), _) => push(values, count.of_text(text)),
+            (Values::Integers(values, count), _) => push(values, count.of_text(text, &mut self.minute)),
             (Values::Floats(values), of) => push(values, scalars::float(text, *of == DataType::Float32)),
             (Values::Booleans(values), _) => scalars::boolean(text).map(|value| values.append(value)).is_some(),
             (Values::Decimals(values), DataType::Decimal128(precision, scale)) => {
                 let value = match self.written {
                     Written::Unscaled(from) => scalars::unscaled(text, from, *precision, *scale),
-                    _ => weir_functions::read_decimal(text.trim(), *precision, *scale),
+                    _ => match scalars::small_decimal(text.as_bytes(), *precision, *scale) {
+                        Some((value, length)) if length == text.len() => Some(value),
+                        _ => weir_functions::read_decimal(text.trim(), *precision, *scale),
+                    },
                 };
                 push(values, value)
             }
@@ -162,16 +179,30 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Appends the number that comes next if the column has integers and it is a plain one of few digits; false, and nothing is passed over,
-    /// if it has to be looked at more closely.
+    /// Appends an integer that was found, if the column has plain integers and room for it, and answers what was found with it; none
+    /// if the value has to be looked at more closely.
     #[inline(always)]
-    pub(super) fn push_small_integer(&mut self, cursor: &mut Cursor<'_>) -> bool {
-        let Values::Integers(values, Count::Ones(greatest)) = &mut self.values else { return false };
-        let mut ahead = *cursor;
-        let Some(value) = ahead.small_integer().filter(|value| in_range(*value, *greatest)) else { return false };
-        *cursor = ahead;
+    pub(super) fn push_small_integer<T>(&mut self, found: Option<(i64, T)>) -> Option<T> {
+        let Values::Integers(values, Count::Ones(greatest)) = &mut self.values else { return None };
+        let (value, rest) = found.filter(|(value, _)| in_range(*value, *greatest))?;
         values.push(value);
-        self.valid_if(true)
+        self.nulls.push(true);
+        Some(rest)
+    }
+
+    /// The same for a DECIMAL that comes next, with the place behind it.
+    #[inline(always)]
+    fn push_small_decimal<'a>(&mut self, cursor: Cursor<'a>) -> Option<Cursor<'a>> {
+        let (Values::Decimals(values), DataType::Decimal128(precision, scale)) =
+            (&mut self.values, self.field.data_type())
+        else {
+            return None;
+        };
+        let found = scalars::small_decimal(cursor.rest(), *precision, *scale);
+        let (value, behind) = cursor.number(found).filter(|_| !matches!(self.written, Written::Unscaled(_)))?;
+        values.push(value);
+        self.nulls.push(true);
+        Some(behind)
     }
 
     /// Appends a number that is written in these characters; false if it is no value of the column's type.
@@ -201,7 +232,7 @@ impl Column {
     #[inline(always)]
     pub(super) fn valid_if(&mut self, fits: bool) -> bool {
         if fits {
-            self.nulls.append_non_null();
+            self.nulls.push(true);
         }
         fits
     }
@@ -213,7 +244,7 @@ impl Column {
             Values::Maps(entries, ends) => _ = end(entries[0].len(), ends),
             _ => {}
         }
-        self.nulls.append_non_null();
+        self.nulls.push(true);
     }
 
     /// Appends a NULL.
@@ -240,7 +271,7 @@ impl Column {
             Values::Lists(elements, ends) => _ = end(elements.len(), ends),
             Values::Maps(entries, ends) => _ = end(entries[0].len(), ends),
         }
-        self.nulls.append_null();
+        self.nulls.push(false);
     }
 
     /// Keeps the first `rows` values; what was begun beyond them goes too.
@@ -285,7 +316,6 @@ impl Column {
     /// If they are no array, as when there are too many.
     pub(super) fn finish(&mut self) -> Result<ArrayRef, ArrowError> {
         let (rows, nulls) = (self.nulls.len(), self.nulls.finish());
-        self.nulls = NullBufferBuilder::new(rows);
         let data_type = self.field.data_type();
         Ok(match (&mut self.values, data_type) {
             (Values::Booleans(values), _) => Arc::new(BooleanArray::new(values.finish(), nulls)),
@@ -332,14 +362,14 @@ impl Column {
 }
 
 impl Count {
-    fn of_text(self, text: &str) -> Option<i64> {
+    fn of_text(self, text: &str, minute: &mut times::Minute) -> Option<i64> {
         match self {
             Count::Ones(greatest) => scalars::integer(text).filter(|value| in_range(*value, greatest)),
             Count::Days => times::date(text),
             Count::TimeOfDay(unit) => {
                 Some(times::time(text)? / (1_000_000_000 / weir_functions::time::per_second(unit)))
             }
-            Count::Instants(unit) => times::timestamp(text)?.to_unit(unit),
+            Count::Instants(unit) => minute.timestamp(text)?.to_unit(unit),
         }
     }
 
@@ -412,6 +442,35 @@ impl Columns {
         let places = fields.iter().enumerate().map(|(place, field)| (field.name().clone(), place));
         let places = if fields.len() > SEARCHED_MAX { places.collect() } else { HashMap::new() };
         Self { all: fields.iter().map(Column::new).collect(), places, members: Vec::new() }
+    }
+
+    /// Reads on in an object, behind so many members, as long as they are written as in the last one, and have numbers or texts that
+    /// need no closer look. The columns had `rows` values each. Answers how many members that were, and how many of them were columns.
+    ///
+    /// Nothing in here takes the cursor's address, so that it stays in registers.
+    #[inline(always)]
+    pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
+        let (mut here, mut members, mut filled) = (*cursor, 0, 0);
+        for (written, member) in self.members.get(before..).unwrap_or_default() {
+            let Some((value, first)) = here.behind(written) else { break };
+            let behind = match *member {
+                Member::Unknown if first == b'"' => value.plain_string().map(|(_, behind)| behind),
+                Member::Unknown => value.plain_number(),
+                Member::Column(place) => match &mut self.all[place] {
+                    column if column.len() > rows => None,
+                    column if first == b'"' => match value.plain_string() {
+                        Some((text, behind)) if column.push_text(text) => Some(behind),
+                        _ => None,
+                    },
+                    column if column.is_integer() => column.push_small_integer(value.small_integer()),
+                    column => column.push_small_decimal(value),
+                },
+            };
+            let Some(behind) = behind else { break };
+            (here, members, filled) = (behind, members + 1, filled + usize::from(*member != Member::Unknown));
+        }
+        cursor.go_to(here);
+        (members, filled)
     }
 
     /// The next member of an object, which has so many before it; none behind the last one, whose end is passed over.

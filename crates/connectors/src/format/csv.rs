@@ -6,8 +6,9 @@ use weir_dataflow::element::RowOp;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
+use super::columns::Values;
 use super::csv_fields::Marks;
-use super::rows::{Decoder, Read, Rows};
+use super::rows::{Decoder, Misfits, Read, Rows};
 use super::{Column, Encode, Flaw, Records, check_types, csv_lines, is_scalar, json, written};
 
 /// The option that skips malformed records.
@@ -17,6 +18,8 @@ pub(crate) const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CsvOptions {
     pub(crate) marks: Marks,
+    /// Sets the parts of an ARRAY or a ROW apart, within its field.
+    element_delimiter: u8,
     /// Text that stands for NULL. Without one, an empty field is NULL, but for a STRING.
     pub(crate) null_literal: Option<String>,
     /// The first line names the columns and is not a record.
@@ -43,6 +46,7 @@ impl CsvOptions {
         }
         Ok(Self {
             marks: Marks { delimiter, quote, escape, has_comments: spec.boolean("csv.allow-comments", false)? },
+            element_delimiter: character(spec, "csv.array-element-delimiter")?.unwrap_or(b';'),
             null_literal: spec.text("csv.null-literal").map(str::to_owned),
             ignore_first_line: spec.boolean("csv.ignore-first-line", false)?,
         })
@@ -68,16 +72,29 @@ fn character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
     }
 }
 
+/// Whether a field can hold values of a type.
+fn has_type(data_type: &DataType) -> bool {
+    match data_type {
+        DataType::List(element) => is_scalar(element.data_type()),
+        DataType::Struct(fields) => !fields.is_empty() && fields.iter().all(|field| is_scalar(field.data_type())),
+        other => is_scalar(other),
+    }
+}
+
 /// A decoder of a table's rows.
 ///
 /// # Errors
 /// `UNSUPPORTED` for a column that CSV has no values for.
 pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, options: &CsvOptions) -> Result<Decoder> {
-    check_types("csv", &schema, is_scalar)?;
+    check_types("csv", &schema, has_type)?;
     if schema.fields().is_empty() {
         return Err(Error::internal("a CSV table was planned without its columns"));
     }
-    let lines = Lines { marks: options.marks, null: options.null_literal.clone(), unescaped: String::new() };
+    let Marks { delimiter, quote, escape, .. } = options.marks;
+    let null = options.null_literal.as_ref().and_then(|null| null.bytes().next_back());
+    let mut meant = [Some(delimiter), quote, escape, null].into_iter().flatten();
+    let has_plain_integers = !meant.any(|byte| byte.is_ascii_digit() || byte == b'-');
+    let lines = Lines { options: options.clone(), has_plain_integers, unescaped: String::new() };
     Decoder::new(spec, Some(IGNORE_ERRORS), schema, Box::new(lines))
 }
 
@@ -106,52 +123,98 @@ pub(crate) fn check_header(marks: Marks, header: &[u8], columns: &[String]) -> R
 
 /// Reads records of CSV.
 struct Lines {
-    marks: Marks,
-    null: Option<String>,
+    options: CsvOptions,
+    /// No integer is, or has in it, anything that the options give a meaning.
+    has_plain_integers: bool,
     unescaped: String,
+}
+
+impl Lines {
+    /// Appends fields to as many columns as there are. Answers how many the record has, and whether the last one is empty.
+    fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), Flaw> {
+        let (marks, null) = (self.options.marks, self.options.null_literal.as_deref());
+        let (mut next, mut count, mut is_last_empty) = (Some(0), 0, false);
+        while let Some(start) = next {
+            let mut column = rows.columns.all.get_mut(count);
+            count += 1;
+            if let Some(column) = column.as_mut().filter(|column| self.has_plain_integers && column.is_integer())
+                && let Some(behind) = column.push_small_integer(marks.integer(record, start))
+            {
+                (next, is_last_empty) = (behind, false);
+                continue;
+            }
+            next = marks.field(record, start, &mut self.unescaped, |written, text| {
+                is_last_empty = written.is_empty();
+                let Some(column) = column else { return Ok(()) };
+                if is_null(column, written, text, null) {
+                    column.push_null()
+                } else if column.push_text(text) {
+                    Ok(())
+                } else {
+                    push_parts(column, text, &self.options, &mut rows.misfits)
+                }
+            })?;
+        }
+        Ok((count, is_last_empty))
+    }
 }
 
 impl Read for Lines {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
-        let record = json::text(record)?;
-        let (columns, misfits, null) = (&mut rows.columns.all, &mut rows.misfits, self.null.as_deref());
-        let width = columns.len();
-        if width > 1 && record.trim_ascii().is_empty() && !self.marks.delimiter.is_ascii_whitespace() {
+        self.read_text(json::text(record)?, rows)
+    }
+
+    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
+        let (marks, width) = (self.options.marks, rows.columns.all.len());
+        if width > 1 && record.trim_ascii().is_empty() && !marks.delimiter.is_ascii_whitespace() {
             return Ok(());
         }
-        let (mut place, mut is_last_empty) = (0, false);
-        let read = self.marks.fields(record, &mut self.unescaped, |written, text| {
-            is_last_empty = written.is_empty();
-            if let Some(column) = columns.get_mut(place) {
-                if is_null(column, written, text, null) {
-                    column.push_null()?;
-                } else if !column.push_text(text) {
-                    misfits.settle(column, text).map_err(|flaw| explained(flaw, column, text))?;
-                }
-            }
-            place += 1;
-            Ok(())
-        });
+        let read = self.push_fields(record, rows);
         // Some programs end each line with a delimiter.
         let fits = |fields: usize, is_last_empty: bool| fields == width || (fields == width + 1 && is_last_empty);
         match read {
-            Ok(()) if fits(place, is_last_empty) => rows.end(RowOp::Insert),
-            Ok(()) => Err(count_differs(record, place, width, self.marks.delimiter)),
+            Ok((count, is_last_empty)) if fits(count, is_last_empty) => rows.end(RowOp::Insert),
+            Ok((count, _)) => Err(count_differs(record, count, width, marks.delimiter)),
             Err(flaw) => {
                 // Values do not fit either where fields are not told apart as they should be.
                 let (mut count, mut is_last_empty) = (0, false);
-                let counted = self.marks.fields(record, &mut self.unescaped, |written, _| {
+                let counted = marks.fields(record, &mut self.unescaped, |written, _| {
                     (count, is_last_empty) = (count + 1, written.is_empty());
                     Ok(())
                 });
                 let is_other = counted.is_ok() && !fits(count, is_last_empty);
-                Err(if is_other { count_differs(record, count, width, self.marks.delimiter) } else { flaw })
+                Err(if is_other { count_differs(record, count, width, marks.delimiter) } else { flaw })
             }
         }
     }
 }
 
-/// Whether a field stands for NULL. Only texts can be empty, or have blanks around them that count.
+/// Appends a field that is no single value: an ARRAY or a ROW, or else one that does not fit.
+fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &mut Misfits) -> Result<(), Flaw> {
+    let mut parts = text.split(char::from(options.element_delimiter));
+    let mut push = |column: &mut Column, part: &str| {
+        if is_null(column, part, part, options.null_literal.as_deref()) {
+            column.push_null()
+        } else if column.push_text(part) {
+            Ok(())
+        } else {
+            misfits.settle(column, part)
+        }
+    };
+    let pushed = match &mut column.values {
+        Values::Lists(..) if text.is_empty() => Ok(()),
+        Values::Lists(elements, _) => parts.try_for_each(|part| push(elements, part)),
+        Values::Rows(fields) if parts.clone().count() == fields.all.len() => {
+            fields.all.iter_mut().zip(parts).try_for_each(|(field, part)| push(field, part))
+        }
+        _ => return misfits.settle(column, text).map_err(|flaw| explained(flaw, column, text)),
+    };
+    pushed.map_err(|flaw| flaw.within(column.name()))?;
+    column.end_nested();
+    Ok(())
+}
+
+/// Whether a field stands for NULL. Only texts and arrays can be empty, and only texts have blanks around them that count.
 #[inline(always)]
 fn is_null(column: &Column, written: &str, text: &str, null: Option<&str>) -> bool {
     if column.is_text() {
@@ -162,7 +225,8 @@ fn is_null(column: &Column, written: &str, text: &str, null: Option<&str>) -> bo
         return false;
     }
     let text = text.trim();
-    text.is_empty() || null.is_some_and(|null| null == text || null == written.trim())
+    (text.is_empty() && !matches!(column.values, Values::Lists(..)))
+        || null.is_some_and(|null| null == text || null == written.trim())
 }
 
 /// The flaw with what may be behind it.
@@ -198,7 +262,7 @@ pub(crate) struct CsvEncoder {
 
 impl CsvEncoder {
     pub(crate) fn new(schema: &SchemaRef, options: CsvOptions) -> Result<Self> {
-        check_types("csv", schema, |data_type: &DataType| is_scalar(data_type))?;
+        check_types("csv", schema, has_type)?;
         Ok(Self { options })
     }
 }
@@ -206,6 +270,7 @@ impl CsvEncoder {
 impl Encode for CsvEncoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()> {
         let null = self.options.null_literal.as_deref().unwrap_or_default();
-        csv_lines::write(&written::presentable(rows)?, self.options.marks, null, out)
+        let rows = csv_lines::flattened(written::presentable(rows)?, self.options.element_delimiter, null)?;
+        csv_lines::write(&rows, self.options.marks, null, out)
     }
 }

@@ -27,34 +27,55 @@ impl Marks {
         unescaped: &mut String,
         mut take: impl FnMut(&str, &str) -> Result<(), Flaw>,
     ) -> Result<(), Flaw> {
-        let (bytes, mut start) = (record.as_bytes(), 0);
-        let escape = self.escape.unwrap_or(self.delimiter);
-        loop {
-            // Most fields say what is written, or what stands between their quotes.
-            let is_quoted = self.quote.is_some() && bytes.get(start).copied() == self.quote;
-            let simple = match self.quote.filter(|_| is_quoted) {
-                Some(quote) => scan::find(bytes, start + 1, [quote, self.escape.unwrap_or(quote)])
-                    .filter(|end| bytes[*end] == quote)
-                    .map(|end| (end + 1, &record[start + 1..end])),
-                None => {
-                    let end = scan::find(bytes, start, [self.delimiter, escape]).unwrap_or(bytes.len());
-                    Some((end, &record[start..end]))
-                }
-            };
-            let (written, text, next) = match simple {
-                Some((end, text)) if bytes.get(end).is_none_or(|next| *next == self.delimiter) => {
-                    (&record[start..end], text, (end < bytes.len()).then_some(end + 1))
-                }
-                _ => {
-                    let field = &record[start..];
-                    let (written, behind) =
-                        if is_quoted { self.quoted(field, unescaped)? } else { self.plain(field, unescaped) };
-                    (written, unescaped.as_str(), behind.map(|behind| record.len() - behind.len()))
-                }
-            };
-            take(written, text)?;
-            let Some(next) = next else { return Ok(()) };
-            start = next;
+        let mut next = Some(0);
+        while let Some(start) = next {
+            next = self.field(record, start, unescaped, &mut take)?;
+        }
+        Ok(())
+    }
+
+    /// The same for the one field that begins at `start`. Answers where the next one begins, if one does.
+    #[inline(always)]
+    pub(super) fn field(
+        self,
+        record: &str,
+        start: usize,
+        unescaped: &mut String,
+        take: impl FnOnce(&str, &str) -> Result<(), Flaw>,
+    ) -> Result<Option<usize>, Flaw> {
+        let bytes = record.as_bytes();
+        // Most fields say what is written, or what stands between their quotes.
+        let is_quoted = self.quote.is_some() && bytes.get(start).copied() == self.quote;
+        let simple = match self.quote.filter(|_| is_quoted) {
+            Some(quote) => scan::find(bytes, start + 1, [quote, self.escape.unwrap_or(quote)])
+                .filter(|end| bytes[*end] == quote)
+                .map(|end| (end + 1, &record[start + 1..end])),
+            None => {
+                let end = scan::find(bytes, start, [self.delimiter, self.escape.unwrap_or(self.delimiter)]);
+                Some((end.unwrap_or(bytes.len()), &record[start..end.unwrap_or(bytes.len())]))
+            }
+        };
+        let (written, text, next) = match simple {
+            Some((end, text)) if bytes.get(end).is_none_or(|next| *next == self.delimiter) => {
+                (&record[start..end], text, (end < bytes.len()).then_some(end + 1))
+            }
+            _ => {
+                let field = &record[start..];
+                let (written, behind) =
+                    if is_quoted { self.quoted(field, unescaped)? } else { self.plain(field, unescaped) };
+                (written, unescaped.as_str(), behind.map(|behind| record.len() - behind.len()))
+            }
+        };
+        take(written, text).map(|()| next)
+    }
+
+    /// The same for a field that is an integer of few digits, and nothing else.
+    #[inline(always)]
+    pub(super) fn integer(self, record: &str, start: usize) -> Option<(i64, Option<usize>)> {
+        let (value, length) = scan::integer(&record.as_bytes()[start..])?;
+        match record.as_bytes().get(start + length) {
+            Some(behind) => (*behind == self.delimiter).then_some((value, Some(start + length + 1))),
+            None => Some((value, None)),
         }
     }
 

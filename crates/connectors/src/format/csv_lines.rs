@@ -2,8 +2,11 @@
 //! formatter per value, and neighbouring times share the text of their second.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray};
+use arrow::array::{
+    Array, ArrayRef, AsArray, BinaryBuilder, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
+};
 use arrow::compute::cast;
 use arrow::datatypes::{Int64Type, TimestampMillisecondType};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -20,18 +23,18 @@ const DAY_SECONDS: i64 = 86_400;
 /// At the beginning of a file this would be a mark of its encoding, and no text.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 
+const OPTIONS: FormatOptions<'static> = FormatOptions::new()
+    .with_display_error(false)
+    .with_timestamp_format(Some(TIMESTAMP_FORMAT))
+    .with_timestamp_tz_format(Some(TIMESTAMP_LTZ_FORMAT));
+
 /// Appends a line per row; `null` stands for NULL.
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` for a text that would need quotes where there are none.
 pub(super) fn write(rows: &RecordBatch, marks: Marks, null: &str, records: &mut Records) -> Result<()> {
-    let failed = |error: ArrowError| Error::internal("rows cannot be written as CSV").with_detail(error.to_string());
-    let options = FormatOptions::new()
-        .with_display_error(false)
-        .with_timestamp_format(Some(TIMESTAMP_FORMAT))
-        .with_timestamp_tz_format(Some(TIMESTAMP_LTZ_FORMAT));
     let columns: Vec<ArrayRef> = rows.columns().iter().map(widened).collect::<Result<_, _>>().map_err(failed)?;
-    let cells = columns.iter().map(|column| Cells::new(column.as_ref(), marks, &options));
+    let cells = columns.iter().map(|column| Cells::new(column.as_ref(), marks, &OPTIONS));
     let mut cells: Vec<Cells<'_>> = cells.collect::<Result<_, _>>().map_err(failed)?;
     let mut text = String::new();
     for row in 0..rows.num_rows() {
@@ -59,6 +62,65 @@ pub(super) fn write(rows: &RecordBatch, marks: Marks, null: &str, records: &mut 
         records.end_line(start);
     }
     Ok(())
+}
+
+fn failed(error: ArrowError) -> Error {
+    Error::internal("rows cannot be written as CSV").with_detail(error.to_string())
+}
+
+/// The same rows with each ARRAY and ROW as the text of its parts, between which a delimiter stands.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` for a part that has the delimiter in it: it would be read as two.
+pub(super) fn flattened(rows: RecordBatch, delimiter: u8, null: &str) -> Result<RecordBatch> {
+    if !rows.columns().iter().any(|column| column.data_type().is_nested()) {
+        return Ok(rows);
+    }
+    let columns = rows.schema_ref().fields().iter().zip(rows.columns()).map(|(field, column)| {
+        let text =
+            if column.data_type().is_nested() { Some(joined(field.name(), column, delimiter, null)?) } else { None };
+        Ok((field.name(), text.unwrap_or_else(|| ArrayRef::clone(column))))
+    });
+    RecordBatch::try_from_iter(columns.collect::<Result<Vec<_>>>()?).map_err(failed)
+}
+
+fn joined(name: &str, column: &ArrayRef, delimiter: u8, null: &str) -> Result<ArrayRef> {
+    // Quotes come around the whole.
+    let marks = Marks { delimiter: b'\n', quote: None, escape: None, has_comments: false };
+    let lists = column.as_list_opt::<i32>();
+    let parts = lists.map_or_else(|| column.as_struct().columns(), |lists| std::slice::from_ref(lists.values()));
+    let parts: Vec<ArrayRef> = parts.iter().map(widened).collect::<Result<_, _>>().map_err(failed)?;
+    let (mut texts, mut out, mut scratch) = (BinaryBuilder::new(), Vec::new(), String::new());
+    let cells = parts.iter().map(|part| match part.as_string_opt() {
+        Some(array) => Ok(Cells::Texts { array, are_plain: true }),
+        None => Cells::new(part.as_ref(), marks, &OPTIONS),
+    });
+    let mut cells: Vec<Cells<'_>> = cells.collect::<Result<_, _>>().map_err(failed)?;
+    for row in 0..column.len() {
+        let ends = lists.map(|lists| (lists.value_offsets()[row] as usize, lists.value_offsets()[row + 1] as usize));
+        let (first, end) = ends.unwrap_or((row, row + 1));
+        out.clear();
+        for place in (first..end).filter(|_| column.is_valid(row)) {
+            for part in &mut cells {
+                let start = out.len();
+                if part.is_null(place) {
+                    out.extend_from_slice(null.as_bytes());
+                } else {
+                    part.write(place, marks, &mut scratch, &mut out)?;
+                }
+                if out[start..].contains(&delimiter) {
+                    let what = format!("a part of column '{name}' has a '{}' in it", char::from(delimiter));
+                    return Err(Error::invalid(what)
+                        .with_detail("In CSV this character sets the parts of an ARRAY or a ROW apart.")
+                        .with_hint("Choose another with 'csv.array-element-delimiter'."));
+                }
+                out.push(delimiter);
+            }
+        }
+        out.pop();
+        texts.append_option(column.is_valid(row).then_some(&out));
+    }
+    Ok(Arc::new(StringArray::try_from_binary(texts.finish()).map_err(failed)?))
 }
 
 /// Integers of all widths as one type.
@@ -232,8 +294,6 @@ fn push_integer(value: i64, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use arrow::array::{BooleanArray, Decimal128Array, Int16Array};
 
     use super::*;
@@ -268,6 +328,15 @@ mod tests {
              0;42;\"say \"\"ä\"\"\n\";;2015-07-15 00:00:00;12.345;false\n\
              -;9;-;c;1969-12-31 23:59:59.999;-;true\n"
         );
+    }
+
+    #[test]
+    fn a_part_that_would_be_read_as_two_is_refused() {
+        let mut lists = arrow::array::ListBuilder::new(arrow::array::StringBuilder::new());
+        lists.append_value([Some("a;b"), None, Some("c\nd")]);
+        let rows = RecordBatch::try_from_iter([("w", Arc::new(lists.finish()) as ArrayRef)]).unwrap();
+        assert_eq!(flattened(rows.clone(), b';', "").unwrap_err().message, "a part of column 'w' has a ';' in it");
+        assert_eq!(flattened(rows, b'#', "-").unwrap().column(0).as_string::<i32>().value(0), "a;b#-#c\nd");
     }
 
     #[test]

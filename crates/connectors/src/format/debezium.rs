@@ -4,7 +4,7 @@
 //!
 //! In a table of upserts a row is known by its key: what it was before is of no interest then.
 
-use arrow_schema::SchemaRef;
+use arrow_schema::{DataType, Field, Fields, SchemaRef};
 use regex::Regex;
 use serde_json::Value;
 use weir_connector_kinds::DEBEZIUM_SCHEMA;
@@ -13,12 +13,12 @@ use weir_types::connector::{DELETED_COLUMN, KEY_FIELDS};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
-use super::columns::{Values, Written};
+use super::columns::{Member, Values, Written};
 use super::json::{self, Objects};
 use super::json_text::Cursor;
 use super::rows::{Decoder, Read, Rows};
 use super::times::SECONDS_A_DAY;
-use super::{Column, Flaw, check_types, ignore_option};
+use super::{Column, Columns, Flaw, check_types, ignore_option};
 
 pub(super) const WHOLE_ROWS: &str = "In PostgreSQL, ALTER TABLE … REPLICA IDENTITY FULL makes changes bring the whole row as it was. Or declare \
                           the table with a PRIMARY KEY and 'changelog.mode' = 'upsert', which keeps the newest row of each key.";
@@ -68,6 +68,8 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
         numbers: json::numbers(spec),
         known: String::new(),
         objects: Objects::default(),
+        envelope: Columns::new(&ENVELOPE.map(|name| Field::new(name, DataType::Utf8, true)).to_vec().into()),
+        source: Columns::new(&Fields::empty()),
     };
     let numbers = events.numbers;
     let mut decoder = Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(events))?;
@@ -89,7 +91,17 @@ struct Events {
     /// The schema that columns are read by: it comes with every event, and hardly ever changes.
     known: String,
     objects: Objects,
+    /// They know how the members of the last event were written, and those of its `source`; nothing is appended to them.
+    envelope: Columns,
+    source: Columns,
 }
+
+/// The members of an event that count, and their places.
+const ENVELOPE: [&str; 4] = ["before", "after", "op", "source"];
+const BEFORE: usize = 0;
+const AFTER: usize = 1;
+const OP: usize = 2;
+const SOURCE: usize = 3;
 
 /// The parts of an event that count, as they are written.
 struct Event<'a> {
@@ -101,7 +113,11 @@ struct Event<'a> {
 
 impl Read for Events {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
-        let text = json::text(record)?.trim_ascii();
+        self.read_text(json::text(record)?, rows)
+    }
+
+    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+        let text = text.trim_ascii();
         if text.is_empty() || text == "null" {
             return Ok(());
         }
@@ -145,14 +161,22 @@ impl Events {
         let (first, mut cursor, mut unescaped) = (rows.len(), Cursor::new(text), String::new());
         let (mut has_before, mut has_after, mut op) = (None, None, None);
         (cursor.peek() == Some(b'{')).then(|| cursor.pass())?;
-        while let Some(name) = cursor.name(&mut unescaped).ok()? {
-            let has_row = match name {
-                "before" if has_before.is_none() && has_after.is_none() => &mut has_before,
-                "after" if has_after.is_none() => &mut has_after,
-                "before" | "after" => return None,
-                _ => {
-                    let (is_op, value) = (name == "op", cursor.skip().ok()?);
-                    op = if is_op { Some(value) } else { op };
+        for before in 0.. {
+            let has_row = match self.envelope.member(before, &mut cursor, &mut unescaped).ok()? {
+                None => break,
+                Some(Member::Column(BEFORE)) if has_before.is_none() && has_after.is_none() => &mut has_before,
+                Some(Member::Column(AFTER)) if has_after.is_none() => &mut has_after,
+                Some(Member::Column(BEFORE | AFTER)) => return None,
+                Some(Member::Column(OP)) => {
+                    op = Some(cursor.skip().ok()?);
+                    continue;
+                }
+                Some(Member::Column(SOURCE)) if cursor.peek() == Some(b'{') => {
+                    self.objects.object(&mut self.source, 0, &mut cursor, &mut rows.misfits).ok()?;
+                    continue;
+                }
+                Some(_) => {
+                    cursor.pass_value().ok()?;
                     continue;
                 }
             };

@@ -61,7 +61,10 @@ pub(super) struct Objects {
 
 impl Read for Objects {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
-        let text = text(record)?;
+        self.read_text(text(record)?, rows)
+    }
+
+    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
         if !text.starts_with("{\"") {
             if !text.is_empty() && text.trim_ascii().is_empty() {
                 return Ok(());
@@ -96,6 +99,7 @@ pub(super) fn text(record: &[u8]) -> Result<&str, Flaw> {
 }
 
 impl Objects {
+    #[inline(always)]
     fn row(&mut self, cursor: &mut Cursor<'_>, rows: &mut Rows) -> Result<(), Flaw> {
         if cursor.peek() != Some(b'{') {
             return Err(Flaw::of("not a JSON object"));
@@ -114,19 +118,27 @@ impl Objects {
         misfits: &mut Misfits,
     ) -> Result<(), Flaw> {
         cursor.pass();
-        let mut member = 0;
-        while let Some(found) = columns.member(member, cursor, &mut self.text)? {
+        let (mut member, mut filled) = (0, 0);
+        loop {
+            let (members, of_columns) = columns.usual_members(member, at, cursor);
+            (member, filled) = (member + members, filled + of_columns);
+            let Some(found) = columns.member(member, cursor, &mut self.text)? else { break };
             member += 1;
             let Member::Column(place) = found else {
-                cursor.skip()?;
+                cursor.pass_value()?;
                 continue;
             };
             let column = &mut columns.all[place];
             if column.len() > at {
                 // Of a name that comes twice the last value counts.
                 column.truncate(at);
+            } else {
+                filled += 1;
             }
             self.value(column, cursor, misfits)?;
+        }
+        if filled == columns.all.len() {
+            return Ok(());
         }
         if self.is_complete {
             check_complete(columns, at)?;
@@ -136,8 +148,14 @@ impl Objects {
 
     #[inline(always)]
     fn value(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
-        match cursor.peek() {
-            Some(b'-' | b'0'..=b'9') if column.push_small_integer(cursor) => Ok(()),
+        let first = cursor.peek();
+        if column.is_integer()
+            && let Some(behind) = column.push_small_integer(cursor.small_integer())
+        {
+            cursor.go_to(behind);
+            return Ok(());
+        }
+        match first {
             Some(b'"') => {
                 let text = cursor.string(&mut self.text)?;
                 if column.push_text(text) { Ok(()) } else { misfits.settle(column, text) }

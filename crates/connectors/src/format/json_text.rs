@@ -7,31 +7,33 @@ use super::Flaw;
 /// Objects and arrays nested deeper are malformed.
 const DEPTH_MAX: usize = 512;
 
-/// So many digits are always an `i64`.
-const DIGITS_MAX: usize = 18;
-
 /// A text that is expected at some place.
 #[derive(Default)]
 pub(super) struct Expected {
     text: String,
-    /// Its first sixteen bytes as a number, and which bits of that it has.
-    begin: u128,
-    bits: u128,
+    /// Its first bytes as numbers, each with the bits of it that the text has.
+    words: [(u64, u64); WORDS],
 }
+
+/// Most names fit into so many, with what stands around them.
+const WORDS: usize = 3;
 
 impl Expected {
     pub(super) fn set(&mut self, text: &str) {
         text.clone_into(&mut self.text);
-        let (mut begin, mut bits, length) = ([0; 16], [0; 16], text.len().min(16));
-        begin[..length].copy_from_slice(&text.as_bytes()[..length]);
-        bits[..length].fill(u8::MAX);
-        (self.begin, self.bits) = (u128::from_le_bytes(begin), u128::from_le_bytes(bits));
+        let mut pieces = text.as_bytes().chunks(size_of::<u64>());
+        self.words = std::array::from_fn(|_| {
+            let piece = pieces.next().unwrap_or_default().iter().rev();
+            piece.fold((0, 0), |(word, bits), byte| (word << 8 | u64::from(*byte), bits << 8 | 0xff))
+        });
     }
 
     #[inline(always)]
     fn begins(&self, text: &[u8]) -> bool {
-        match text.first_chunk() {
-            Some(begin) if self.text.len() <= 16 => u128::from_le_bytes(*begin) & self.bits == self.begin,
+        match text.as_chunks().0.first_chunk::<WORDS>() {
+            Some(found) if self.text.len() <= WORDS * size_of::<u64>() => {
+                found.iter().zip(self.words).all(|(found, (word, bits))| u64::from_le_bytes(*found) & bits == word)
+            }
             _ => text.starts_with(self.text.as_bytes()),
         }
     }
@@ -49,6 +51,12 @@ impl<'a> Cursor<'a> {
         Self { text, at: 0 }
     }
 
+    /// Goes to another place of the same text.
+    #[inline(always)]
+    pub(super) fn go_to(&mut self, place: Self) {
+        self.at = place.at;
+    }
+
     /// What was passed over since another place.
     pub(super) fn since(&self, start: Self) -> &'a str {
         &self.text[start.at..self.at]
@@ -62,25 +70,54 @@ impl<'a> Cursor<'a> {
         comes
     }
 
-    /// An integer of few digits, if one comes next and nothing else stands right behind it.
+    /// All that follows.
     #[inline(always)]
-    pub(super) fn small_integer(&mut self) -> Option<i64> {
-        let rest = &self.text.as_bytes()[self.at..];
-        let sign = usize::from(rest.first() == Some(&b'-'));
-        let (value, seen) = rest[sign..].first_chunk().map_or((0, 0), |bytes| scan::digits(*bytes));
-        let mut value = value as i64;
-        for (place, byte) in (seen..=DIGITS_MAX).zip(&rest[sign + seen..]) {
-            let digit = byte.wrapping_sub(b'0');
-            if digit < 10 && place < DIGITS_MAX {
-                value = value * 10 + i64::from(digit);
-            } else if place > 0 && matches!(byte, b',' | b'}' | b']' | b' ') {
-                self.at += sign + place;
-                return Some(if sign == 1 { -value } else { value });
-            } else {
-                return None;
-            }
+    pub(super) fn rest(self) -> &'a [u8] {
+        &self.text.as_bytes()[self.at..]
+    }
+
+    /// A number of some length that was found next and the place behind it, if nothing else stands right behind it.
+    #[inline(always)]
+    pub(super) fn number<T>(self, found: Option<(T, usize)>) -> Option<(T, Self)> {
+        let (value, length) = found?;
+        let ends = matches!(self.rest().get(length), Some(b',' | b'}' | b']' | b' '));
+        ends.then_some((value, Self { at: self.at + length, ..self }))
+    }
+
+    /// The same for an integer of few digits.
+    #[inline(always)]
+    pub(super) fn small_integer(self) -> Option<(i64, Self)> {
+        self.number(scan::integer(self.rest()))
+    }
+
+    /// The place behind the number that comes next, if it has few digits, with or without a point.
+    #[inline(always)]
+    pub(super) fn plain_number(self) -> Option<Self> {
+        let (_, mut length) = scan::integer(self.rest())?;
+        if let [b'.', fraction @ ..] = &self.rest()[length..] {
+            length += 1 + scan::integer(fraction)?.1;
         }
-        None
+        self.number(Some(((), length))).map(|((), behind)| behind)
+    }
+
+    /// The place behind this text and a blank, if one follows, and the byte there; none unless the text comes next.
+    #[inline(always)]
+    pub(super) fn behind(self, expected: &Expected) -> Option<(Self, u8)> {
+        let (bytes, at) = (self.text.as_bytes(), self.at + expected.text.len());
+        if !expected.begins(&bytes[self.at..]) {
+            return None;
+        }
+        match *bytes.get(at)? {
+            b' ' => Some((Self { at: at + 1, ..self }, *bytes.get(at + 1)?)),
+            next => Some((Self { at, ..self }, next)),
+        }
+    }
+
+    /// The text in the quotes that come next and the place behind them, if it has no escapes.
+    #[inline(always)]
+    pub(super) fn plain_string(self) -> Option<(&'a str, Self)> {
+        let end = scan::find(self.text.as_bytes(), self.at + 1, [b'"', b'\\'])?;
+        (self.text.as_bytes()[end] == b'"').then(|| (&self.text[self.at + 1..end], Self { at: end + 1, ..self }))
     }
 
     /// The first byte of what comes next.
@@ -249,19 +286,27 @@ impl<'a> Cursor<'a> {
     /// Passes over the value that comes next, and gives its text.
     #[inline(always)]
     pub(super) fn skip(&mut self) -> Result<&'a str, Flaw> {
-        let Some(first) = self.peek() else { return Err(Flaw::of("the record ends within a value")) };
-        let start = self.at;
-        match first {
-            b'"' => self.pass_string()?,
-            b'{' | b'[' => self.pass_nested(first)?,
-            _ => self.pass_word()?,
+        self.peek();
+        let start = *self;
+        self.pass_value().map(|()| self.since(start))
+    }
+
+    /// The same without its text.
+    #[inline(always)]
+    pub(super) fn pass_value(&mut self) -> Result<(), Flaw> {
+        match self.peek() {
+            Some(b'"') => self.pass_string(),
+            Some(first @ (b'{' | b'[')) => self.pass_nested(first),
+            Some(_) => self.pass_word(),
+            None => Err(Flaw::of("the record ends within a value")),
         }
-        Ok(&self.text[start..self.at])
     }
 
     #[inline(always)]
     fn pass_word(&mut self) -> Result<(), Flaw> {
-        if self.small_integer().is_some() { Ok(()) } else { self.word().map(drop) }
+        let Some((_, behind)) = self.small_integer() else { return self.word().map(drop) };
+        self.go_to(behind);
+        Ok(())
     }
 
     /// Passes over the object or array that begins with this byte.
@@ -355,12 +400,10 @@ mod tests {
         #[test]
         fn small_integers_are_what_their_digits_say(number in "-?[0-9]{0,20}", end in "[,}\\] x.]", more in "[0-9,]{0,9}") {
             let text = format!("{number}{end}{more}");
-            let mut cursor = Cursor::new(&text);
             let expected: Option<i64> = number.parse().ok().filter(|_| !matches!(end.as_str(), "x" | "."));
-            let found = cursor.small_integer();
-            let is_short = number.trim_start_matches('-').len() <= DIGITS_MAX;
-            prop_assert_eq!(found, expected.filter(|_| is_short));
-            prop_assert_eq!(cursor.at, if found.is_some() { number.len() } else { 0 });
+            let found = Cursor::new(&text).small_integer().map(|(value, behind)| (value, behind.at));
+            let is_short = number.trim_start_matches('-').len() <= 18;
+            prop_assert_eq!(found, expected.filter(|_| is_short).map(|value| (value, number.len())));
         }
     }
 }

@@ -33,6 +33,11 @@ pub(crate) trait Read: Send {
     /// # Errors
     /// If it is malformed. What was appended until then is taken back.
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw>;
+
+    /// The same for one that is known to be UTF-8.
+    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
+        self.read(record.as_bytes(), rows)
+    }
 }
 
 /// Rows that were read.
@@ -56,6 +61,7 @@ impl Rows {
     ///
     /// # Errors
     /// If the record has too many.
+    #[inline]
     pub(super) fn end(&mut self, op: RowOp) -> Result<(), Flaw> {
         self.ops.push(op as u8);
         if (self.len() - self.begun) * self.columns.all.len().max(1) > RECORD_VALUES_MAX {
@@ -136,11 +142,34 @@ impl Decoded {
     }
 }
 
+/// What has become of the records of a batch so far.
+#[derive(Default)]
+struct Tally {
+    records: u32,
+    /// See [`Decoded::records`].
+    origins: Option<Vec<u32>>,
+    skipped: usize,
+    misfits: usize,
+}
+
+impl Tally {
+    /// Another record has brought so many rows.
+    #[inline]
+    fn count(&mut self, rows: usize) {
+        if rows != 1 || self.origins.is_some() {
+            let origins = self.origins.get_or_insert_with(|| (0..self.records).collect());
+            origins.extend(std::iter::repeat_n(self.records, rows));
+        }
+        self.records += 1;
+    }
+}
+
 /// Makes rows of records.
 pub(crate) struct Decoder {
     schema: SchemaRef,
     format: Box<dyn Read>,
     rows: Rows,
+    tally: Tally,
     /// The option that skips what is no record, if there is one, and whether it does.
     ignore_option: Option<String>,
     ignores: bool,
@@ -161,7 +190,7 @@ impl Decoder {
         let ignore_option = ignore_option.map(str::to_owned);
         let misfits = Misfits { become_null: ignores, found: false };
         let rows = Rows { columns: Columns::new(schema.fields()), ops: Vec::new(), begun: 0, lost: 0, misfits };
-        Ok(Self { schema, format, rows, ignore_option, ignores })
+        Ok(Self { schema, format, rows, tally: Tally::default(), ignore_option, ignores })
     }
 
     /// Says how values are written.
@@ -182,42 +211,82 @@ impl Decoder {
     /// # Errors
     /// `MALFORMED_RECORD` naming the first bad record's place, unless bad ones are skipped.
     pub(crate) fn decode(&mut self, records: &[&[u8]], place: impl Fn(usize) -> String) -> Result<Decoded> {
-        let (mut from, mut is_one_each) = (Vec::with_capacity(records.len()), true);
-        let (mut skipped, mut misfits) = (0, 0);
-        for (index, record) in records.iter().enumerate() {
+        self.append(records.iter().copied(), place)?;
+        self.finish()
+    }
+
+    /// The same in parts, of which [`Decoder::finish`] gives the rows.
+    ///
+    /// # Errors
+    /// As [`Decoder::decode`]; nothing is left of any part then.
+    pub(crate) fn append<'r>(
+        &mut self,
+        records: impl Iterator<Item = &'r [u8]>,
+        place: impl Fn(usize) -> String,
+    ) -> Result<()> {
+        self.append_by(records, place, |format, record, rows| format.read(record, rows))
+    }
+
+    /// The same for texts, which are cheaper to check all at once.
+    ///
+    /// # Errors
+    /// As [`Decoder::append`].
+    pub(crate) fn append_texts<'r>(
+        &mut self,
+        records: impl Iterator<Item = &'r str>,
+        place: impl Fn(usize) -> String,
+    ) -> Result<()> {
+        self.append_by(records, place, |format, record, rows| format.read_text(record, rows))
+    }
+
+    fn append_by<R: AsRef<[u8]> + Copy>(
+        &mut self,
+        records: impl Iterator<Item = R>,
+        place: impl Fn(usize) -> String,
+        read: impl Fn(&mut dyn Read, R, &mut Rows) -> Result<(), Flaw>,
+    ) -> Result<()> {
+        for (index, record) in records.enumerate() {
             let before = self.rows.len();
             (self.rows.begun, self.rows.lost, self.rows.misfits.found) = (before, 0, false);
-            match self.format.read(record, &mut self.rows) {
+            match read(self.format.as_mut(), record, &mut self.rows) {
                 Ok(()) => {
-                    misfits += usize::from(self.rows.misfits.found);
-                    skipped += self.rows.lost;
+                    self.tally.misfits += usize::from(self.rows.misfits.found);
+                    self.tally.skipped += self.rows.lost;
                 }
                 Err(flaw) if self.ignores && !flaw.0.is_of_table => {
                     self.rows.truncate(before);
-                    skipped += 1;
+                    self.tally.skipped += 1;
                 }
                 Err(flaw) => {
                     self.rows.truncate(0);
-                    return Err(self.malformed(&flaw, record, &place(index)));
+                    self.tally = Tally::default();
+                    return Err(self.malformed(&flaw, record.as_ref(), &place(index)));
                 }
             }
-            let count = self.rows.len() - before;
-            is_one_each &= count == 1;
-            from.extend(std::iter::repeat_n(index as u32, count));
+            self.tally.count(self.rows.len() - before);
         }
+        Ok(())
+    }
+
+    /// The rows of the records that were appended.
+    ///
+    /// # Errors
+    /// `INTERNAL` if they are too many for a batch.
+    pub(crate) fn finish(&mut self) -> Result<Decoded> {
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows.len()));
         let columns = self.rows.columns.finish();
         let rows = columns.and_then(|columns| {
             RecordBatch::try_new_with_options(std::sync::Arc::clone(&self.schema), columns, &options)
         });
-        let ops = std::mem::take(&mut self.rows.ops);
+        let (ops, Tally { origins, skipped, misfits, .. }) =
+            (std::mem::take(&mut self.rows.ops), std::mem::take(&mut self.tally));
         let all_inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Decoded {
             rows: rows.map_err(|error| {
                 Error::internal("what was read does not fit together").with_detail(error.to_string())
             })?,
             ops: (!all_inserts).then(|| ops.into()),
-            records: (!is_one_each).then_some(from),
+            records: origins,
             skipped,
             misfits,
         })

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use weir_functions::scan;
 
 /// Base64 with or without its padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -12,6 +13,16 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 
 /// Digits behind the point that are looked at to tell an integer.
 const FRACTION_DIGITS: i8 = 18;
+
+/// The powers of ten that an `i64` holds.
+const POWERS: [i64; 19] = {
+    let (mut powers, mut place) = ([1; 19], 1);
+    while place < powers.len() {
+        powers[place] = 10 * powers[place - 1];
+        place += 1;
+    }
+    powers
+};
 
 /// An integer; `5.0` and `5e1` are some, `5.7` is none.
 pub(super) fn integer(text: &str) -> Option<i64> {
@@ -23,6 +34,23 @@ pub(super) fn integer(text: &str) -> Option<i64> {
     let exact = weir_functions::read_decimal(text, 38, FRACTION_DIGITS)?;
     let is_whole = exact.checked_rem(10_i128.pow(FRACTION_DIGITS as u32)) == Some(0);
     i64::try_from(whole).ok().filter(|_| is_whole)
+}
+
+/// The DECIMAL of few digits that a text begins with, and its length, if it fits without rounding. A digit may follow it.
+#[inline(always)]
+pub(super) fn small_decimal(text: &[u8], precision: u8, scale: i8) -> Option<(i128, usize)> {
+    let power = |digits: usize| POWERS.get(digits).copied().map(i128::from);
+    let (scale, (whole, length)) = (usize::try_from(scale).ok()?, scan::integer(text)?);
+    let (fraction, digits) = match &text[length..] {
+        [b'.', rest @ ..] if rest.first() != Some(&b'-') => scan::integer(rest)?,
+        _ => (0, 0),
+    };
+    let whole = i128::from(whole.abs());
+    if power(usize::from(precision).checked_sub(scale)?).is_some_and(|limit| whole >= limit) {
+        return None;
+    }
+    let value = whole * power(scale)? + i128::from(fraction) * power(scale.checked_sub(digits)?)?;
+    Some((if text[0] == b'-' { -value } else { value }, length + digits + usize::from(digits > 0)))
 }
 
 /// A FLOAT or a DOUBLE; one that is too large for its type is none.
@@ -90,6 +118,26 @@ pub(super) fn base64(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn small_decimals_are_read_as_all_are(
+            text in "-?[0-9]{1,20}(\\.-?[0-9]{0,4}[0-9]{0,16})?",
+            (precision, scale) in proptest::sample::select(vec![(38, 0), (38, 18), (38, 20), (15, 2), (4, 4), (19, 1)]),
+        ) {
+            let small = small_decimal(text.as_bytes(), precision, scale).filter(|(_, length)| *length == text.len());
+            if let Some((value, _)) = small {
+                proptest::prop_assert_eq!(weir_functions::read_decimal(&text, precision, scale), Some(value));
+            }
+        }
+    }
+
+    #[test]
+    fn a_small_decimal_ends_where_its_digits_do() {
+        let read = |text: &str| small_decimal(text.as_bytes(), 5, 2);
+        assert_eq!(["-0.5,", "999.99", "7}"].map(read), [Some((-50, 4)), Some((99_999, 6)), Some((700, 1))]);
+        assert_eq!(["1000", "0.005", "5.", ".5"].map(read), [None; 4]);
+    }
 
     #[test]
     fn integers_have_no_fraction() {

@@ -38,6 +38,32 @@ pub(super) fn timestamp(text: &str) -> Option<Local> {
     Some(Local { seconds: local.seconds - offset.unwrap_or(0), ..local })
 }
 
+/// A minute as it is written, and its first second: timestamps that follow one another mostly share it.
+pub(super) struct Minute([u8; 16], i64);
+
+impl Default for Minute {
+    fn default() -> Self {
+        Self(*b"1970-01-01 00:00", 0)
+    }
+}
+
+impl Minute {
+    /// As [`timestamp`].
+    #[inline(always)]
+    pub(super) fn timestamp(&mut self, text: &str) -> Option<Local> {
+        if let Some((minute, rest)) = text.as_bytes().split_first_chunk()
+            && let Some((second @ 0..60, nanos, [] | [b'Z'])) = seconds(rest)
+        {
+            if *minute != self.0 {
+                let Some(begin) = usual(minute) else { return timestamp(text) };
+                *self = Self(*minute, begin.seconds);
+            }
+            return Some(Local { seconds: self.1 + i64::from(second), nanos });
+        }
+        timestamp(text)
+    }
+}
+
 /// A date's text, or that of a timestamp, as days since the epoch.
 pub(super) fn date(text: &str) -> Option<i64> {
     timestamp(text).map(Local::days).or_else(|| Date32Type::parse(text.trim()).map(i64::from))
@@ -81,16 +107,23 @@ fn clock(text: &[u8]) -> Option<Clock<'_>> {
         return None;
     }
     let (hour, minute) = (number(&minutes[..2])?, number(&minutes[3..])?);
-    let [b':', tens, ones, rest @ ..] = rest else { return Some(((hour, minute, 0), 0, rest)) };
-    let time = (hour, minute, number(&[*tens, *ones])?);
-    let [b'.' | b',', rest @ ..] = rest else { return Some((time, 0, rest)) };
+    let (second, nanos, rest) = seconds(rest)?;
+    Some(((hour, minute, second), nanos, rest))
+}
+
+/// The same behind the minutes.
+#[inline(always)]
+fn seconds(text: &[u8]) -> Option<(u32, u32, &[u8])> {
+    let [b':', tens, ones, rest @ ..] = text else { return Some((0, 0, text)) };
+    let second = number(&[*tens, *ones])?;
+    let [b'.' | b',', rest @ ..] = rest else { return Some((second, 0, rest)) };
     let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (fraction, rest) = rest.split_at(digits);
     if fraction.is_empty() {
         return None;
     }
     let known = &fraction[..digits.min(9)];
-    Some((time, number(known)? * NANOS[known.len()], rest))
+    Some((second, number(known)? * NANOS[known.len()], rest))
 }
 
 /// `Z`, `+02`, `+02:00`, `+0200` or, as zones had them before there was a standard, `+00:53:28`: seconds east of UTC.
@@ -164,6 +197,18 @@ fn rescaled(number: &str, counted: Option<i64>, unit: TimeUnit) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn the_minute_before_changes_nothing(
+            texts in proptest::collection::vec("(1970-01-01|2024-02-(29|30))[ Tx](00|23|24):(00|59|60)(:[056][09](\\.[0-9]{0,10})?)?(Z|\\+02| )?", 1..9),
+        ) {
+            let mut minute = Minute::default();
+            for text in &texts {
+                proptest::prop_assert_eq!(minute.timestamp(text), timestamp(text), "{}", text);
+            }
+        }
+    }
 
     #[test]
     fn timestamps_are_read_as_they_are_written() {

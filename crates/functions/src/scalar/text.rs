@@ -397,15 +397,16 @@ fn split_index_by_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 /// What stands between two separators, counted from 0. An empty text has no parts; an empty separator stands for any blank.
+#[inline]
 fn part<'t>(text: &'t str, separator: &str, index: usize) -> Option<&'t str> {
     match separator.as_bytes() {
         _ if text.is_empty() => None,
         [] => text.split(is_java_whitespace).nth(index),
         [byte] => {
-            let next = |from| crate::scan::find(text.as_bytes(), from, [*byte]);
-            let start = (0..index).try_fold(0, |from, _| Some(next(from)? + 1))?;
+            let mut places = crate::scan::places(text.as_bytes(), *byte);
+            let start = (0..index).try_fold(0, |_, _| Some(places.next()? + 1))?;
             // One byte alone is ASCII, so that a text can be cut beside it.
-            text.get(start..next(start).unwrap_or(text.len()))
+            text.get(start..places.next().unwrap_or(text.len()))
         }
         _ => text.split(separator).nth(index),
     }

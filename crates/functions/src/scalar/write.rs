@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, Int32Array, NullBufferBuilder, StringArray};
+use arrow::array::{ArrayRef, BooleanArray, Int32Array, StringArray};
 use arrow::buffer::{Buffer, OffsetBuffer};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use crate::bound::text_bytes_max;
 use crate::definition::Arguments;
+use crate::nulls::NullsBuilder;
 
 /// Writes a column of texts.
 pub(super) struct TextWriter {
     values: String,
     offsets: Vec<i32>,
-    nulls: NullBufferBuilder,
+    nulls: NullsBuilder,
     /// Rows that begin behind so many bytes are left out, and the column fails.
     bytes_max: usize,
     is_full: bool,
@@ -25,7 +26,7 @@ impl TextWriter {
     pub(super) fn with_capacity(rows: usize, bytes: usize) -> Self {
         let mut offsets = Vec::with_capacity(rows + 1);
         offsets.push(0);
-        let (values, nulls) = (String::with_capacity(bytes), NullBufferBuilder::new(rows));
+        let (values, nulls) = (String::with_capacity(bytes), NullsBuilder::default());
         Self { values, offsets, nulls, bytes_max: text_bytes_max(), is_full: false }
     }
 
@@ -62,7 +63,7 @@ impl TextWriter {
     fn end_row(&mut self, valid: bool) {
         // Wraps beyond 2 GiB, which `finish` refuses.
         self.offsets.push(self.values.len() as i32);
-        self.nulls.append(valid);
+        self.nulls.push(valid);
     }
 
     /// The column.

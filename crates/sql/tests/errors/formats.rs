@@ -16,7 +16,8 @@ fn what_json_and_csv_cannot_hold_is_refused_when_it_is_planned() {
         ("json", "ARRAY[INTERVAL '1' MONTH]", "INTERVAL YEAR TO MONTH in format 'json'"),
         ("debezium-json", "MAP[a, b]", "a MAP whose keys are INT in format 'debezium-json'"),
         ("json", "ROW(1, MAP[a, b])", "a MAP whose keys are INT in format 'json'"),
-        ("csv", "ARRAY[a]", "ARRAY<INT> in format 'csv'"),
+        ("csv", "ARRAY[ARRAY[a]]", "ARRAY<INT> in format 'csv'"),
+        ("csv", "MAP['k', a]", "MAP<STRING, INT> in format 'csv'"),
     ] {
         let said = refused(format, select);
         assert!(said.contains(message), "{said}");

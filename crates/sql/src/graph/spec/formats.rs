@@ -18,9 +18,10 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
         return Err(unsupported(table.location, what, "A record is the value of one column: declare it alone."));
     }
     check_options(table, format)?;
-    let has_parts = match format.as_str() {
-        "csv" | "raw" => false,
-        name if name.ends_with("json") || name.contains("avro") || name == "parquet" => true,
+    let levels = match format.as_str() {
+        "raw" => 0,
+        "csv" => 1,
+        name if name.ends_with("json") || name.contains("avro") || name == "parquet" => usize::MAX,
         _ => return Ok(()),
     };
     for column in columns {
@@ -29,7 +30,7 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
         if is_number && format.ends_with("json") {
             continue;
         }
-        if let Some((what, hint)) = misfit(&column.data_type, has_parts, format == "parquet") {
+        if let Some((what, hint)) = misfit(&column.data_type, levels, format == "parquet") {
             let what = format!("{what} in format '{format}' (column {} of table {})", column.name, table.name);
             return Err(unsupported(column.at.unwrap_or(table.location), what, hint));
         }
@@ -57,15 +58,16 @@ fn check_options(table: &Table, format: &str) -> Result<()> {
     Err(invalid(table.location, what).with_hint(hint))
 }
 
-/// The part of a type that texts and JSON have no values of, and what to do about it.
-fn misfit(data_type: &DataType, has_parts: bool, has_any_keys: bool) -> Option<(String, &'static str)> {
-    let within = |data_type: &DataType| misfit(data_type, true, has_any_keys);
+/// The part of a type that texts and JSON have no values of, and what to do about it. Values may have so many `levels` of parts.
+fn misfit(data_type: &DataType, levels: usize, has_any_keys: bool) -> Option<(String, &'static str)> {
+    let within = |data_type: &DataType| misfit(data_type, levels - 1, has_any_keys);
     match data_type {
         DataType::Null => {
             Some(("a NULL without a type".to_owned(), "Write CAST(NULL AS STRING), or the type it should have."))
         }
         DataType::Duration(_) | DataType::Interval(_) => Some((types::name(data_type), "CAST it to STRING.")),
-        nested if nested.is_nested() && !has_parts => {
+        // The entries of a map are a level, and their keys and values another.
+        nested if nested.is_nested() && levels <= usize::from(matches!(nested, DataType::Map(..))) => {
             Some((types::name(nested), "CAST it to STRING, or use format 'json'."))
         }
         DataType::Struct(fields) => fields.iter().find_map(|field| within(field.data_type())),
