@@ -42,6 +42,13 @@ pub fn hash_values(columns: &[Values], rows: usize, hashes: &mut Vec<u64>) {
             hashes.resize(rows, EMPTY_KEY_HASH);
         }
         [column] => hash_column(column, rows, hashes),
+        [Values { data: Data::Words(first), nulls: None }, Values { data: Data::Words(second), nulls: None }] => {
+            let both = first[..rows].iter().zip(&second[..rows]);
+            hashes.clear();
+            hashes.extend(
+                both.map(|(first, second)| xxh3_64([first.to_le_bytes(), second.to_le_bytes()].as_flattened())),
+            );
+        }
         columns => {
             hashes.clear();
             hashes.reserve(rows);

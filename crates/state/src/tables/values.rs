@@ -102,8 +102,14 @@ pub enum BytesArray {
 
 impl BytesArray {
     /// The bytes of one row; whatever, for a null.
-    #[inline]
+    #[inline(always)]
     pub fn value(&self, row: usize) -> &[u8] {
+        let BytesArray::Utf8(array) = self else { return self.value_of_any(row) };
+        let ends = array.value_offsets();
+        &array.value_data()[ends[row] as usize..ends[row + 1] as usize]
+    }
+
+    fn value_of_any(&self, row: usize) -> &[u8] {
         match self {
             BytesArray::Utf8(array) => array.value(row).as_bytes(),
             BytesArray::LargeUtf8(array) => array.value(row).as_bytes(),

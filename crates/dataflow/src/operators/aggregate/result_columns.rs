@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, BooleanBufferBuilder, ListArray};
+use arrow::array::{Array, ArrayRef, ListArray};
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::compute::concat;
 use arrow::datatypes::{DataType, FieldRef};
 use arrow::error::ArrowError;
+use weir_functions::nulls::NullsBuilder;
 use weir_state::keys::KeyValue;
 use weir_state::pages::{Cell, Pages};
 use weir_state::values::{Form, Values};
@@ -206,14 +207,9 @@ fn mismatch(output: &DataType) -> Error {
 }
 
 pub(crate) fn collect<T: Default>(cells: impl Iterator<Item = Option<T>>) -> (Vec<T>, Option<NullBuffer>) {
-    let mut valid = BooleanBufferBuilder::new(cells.size_hint().0);
-    let mut values = Vec::with_capacity(cells.size_hint().0);
-    for cell in cells {
-        valid.append(cell.is_some());
-        values.push(cell.unwrap_or_default());
-    }
-    let nulls = NullBuffer::new(valid.finish());
-    (values, Some(nulls).filter(|nulls| nulls.null_count() > 0))
+    let mut nulls = NullsBuilder::default();
+    let values = cells.inspect(|cell| nulls.push(cell.is_some())).map(Option::unwrap_or_default).collect();
+    (values, nulls.finish())
 }
 
 /// The accumulators of `parts`, in order; `pick` names their form.

@@ -99,7 +99,9 @@ impl<'a> Pairs<'a> {
         let side = self.side;
         // Each row is looked up once, whatever number of columns is read of it.
         let rows = found.packed.get_or_init(|| {
-            self.slots.iter().map(|&slot| if slot == NONE { None } else { Some(side.rows.get(slot)) }).collect()
+            let rows: Vec<_> = self.slots.iter().map(|&slot| (slot != NONE).then(|| side.rows.get(slot))).collect();
+            PackedRow::prefetch(rows.iter().flatten().copied());
+            rows
         });
         let rows = rows.iter();
         match self.plan.inputs[self.kept].value_forms[column] {

@@ -193,7 +193,7 @@ impl Ordered {
         let columns = |rows: &[u32], columns: &mut dyn Iterator<Item = usize>| {
             let kept = (&self.sorted.keys, &self.sorted.rows);
             let picked = Picked { plan: &self.sorted.plan, input: &input, kept, rows };
-            columns.map(|column| picked.column(column)).collect::<Result<Vec<ArrayRef>>>()
+            picked.some_columns(columns)
         };
         let mut over = Vec::new();
         if !due.members.is_empty() {

@@ -240,7 +240,7 @@ impl Updating {
     fn columns(&self, rows: &[u32], columns: &mut dyn Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
         let (input, kept) = (&Input::default(), (&self.sorted.keys, &self.sorted.rows));
         let picked = Picked { plan: &self.sorted.plan, input, kept, rows };
-        columns.map(|column| picked.column(column)).collect()
+        picked.some_columns(columns)
     }
 
     /// Emits a batch of what has changed, and answers whether there was anything left.

@@ -149,7 +149,8 @@ impl Values {
 /// A column of rows that are kept.
 pub(super) fn column(kept: &Sorted, rows: &[u32], column: usize) -> Result<ArrayRef> {
     let input = Input::default();
-    Picked { plan: &kept.plan, input: &input, kept: (&kept.keys, &kept.rows), rows }.column(column)
+    let picked = Picked { plan: &kept.plan, input: &input, kept: (&kept.keys, &kept.rows), rows };
+    Ok(picked.some_columns([column])?.remove(0))
 }
 
 fn failed(error: ArrowError) -> Error {

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow::array::{RecordBatch, UInt32Array};
 use arrow::buffer::ScalarBuffer;
 use arrow::compute::take_record_batch;
 use arrow_schema::SchemaRef;
@@ -171,9 +171,7 @@ impl Deduplicate {
                 rows.push(FRESH | row);
             }
             let picked = Picked { plan: &self.plan, input, kept: (&self.keys, &self.rows), rows: &rows };
-            let width = self.plan.input.fields().len();
-            let columns = (0..width).map(|column| picked.column(column)).collect::<Result<Vec<ArrayRef>>>()?;
-            let rows = RecordBatch::try_new(SchemaRef::clone(&self.output), columns).map_err(failed)?;
+            let rows = RecordBatch::try_new(SchemaRef::clone(&self.output), picked.columns()?).map_err(failed)?;
             return Ok(Batch { rows, ops: Some(ScalarBuffer::from(ops)) });
         }
         let all = changes.rows.len() == batch.len() && changes.rows.iter().copied().eq(0..batch.len() as u32);

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Int64Array, RecordBatch, RecordBatchOptions};
+use arrow::array::{Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
 use arrow_schema::SchemaRef;
 use weir_types::graph::Output;
@@ -59,8 +59,7 @@ impl Emitted {
         if !some.is_empty() {
             let rows = &self.rows[some.clone()];
             let picked = Picked { plan: &sorted.plan, input, kept: (&sorted.keys, &sorted.rows), rows };
-            let width = sorted.plan.input.fields().len();
-            let mut columns = (0..width).map(|column| picked.column(column)).collect::<Result<Vec<ArrayRef>>>()?;
+            let mut columns = picked.columns()?;
             if self.rank_column {
                 columns.push(Arc::new(Int64Array::from(self.ranks[some.clone()].to_vec())));
             }

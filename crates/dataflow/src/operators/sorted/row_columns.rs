@@ -50,13 +50,27 @@ pub(crate) struct Picked<'a, K> {
 }
 
 impl<K: Kept> Picked<'_, K> {
-    /// One column of the input.
-    pub(crate) fn column(&self, column: usize) -> Result<ArrayRef> {
-        let data_type = self.plan.input.field(column).data_type();
-        match self.plan.places[column] {
-            Place::Key(key) => self.key_column(key, data_type),
-            Place::Value(value) => self.value_column(value, data_type),
-        }
+    /// The columns of the input.
+    pub(crate) fn columns(&self) -> Result<Vec<ArrayRef>> {
+        self.some_columns(0..self.plan.input.fields().len())
+    }
+
+    /// Some of them.
+    pub(crate) fn some_columns(&self, columns: impl IntoIterator<Item = usize>) -> Result<Vec<ArrayRef>> {
+        // Each row is looked up once, whatever number of columns is read of it.
+        let found = |&row: &u32| match row.checked_sub(FRESH) {
+            Some(row) => Row::Fresh(row as usize),
+            None => Row::Kept(self.kept.values(row)),
+        };
+        let rows: Vec<Row<'_>> = self.rows.iter().map(found).collect();
+        let column = |column: usize| {
+            let data_type = self.plan.input.field(column).data_type();
+            match self.plan.places[column] {
+                Place::Key(key) => self.key_column(key, data_type),
+                Place::Value(value) => self.value_column(&rows, value, data_type),
+            }
+        };
+        columns.into_iter().map(column).collect()
     }
 
     /// The values of all rows, given how to find those of the batch and those that are kept.
@@ -95,51 +109,51 @@ impl<K: Kept> Picked<'_, K> {
         }
     }
 
-    fn value_column(&self, column: usize, data_type: &DataType) -> Result<ArrayRef> {
-        let Some(values) = self.input.values.get(column) else { return self.kept_column(column, data_type) };
-        match &values.data {
-            Data::Words(words) => {
-                let fresh = |row| (!values.is_null(row)).then(|| words[row]);
-                let (words, nulls) = collect(self.pick(fresh, |row| self.kept.values(row).word(column)));
-                Values::words_to_array(data_type, words, nulls)
-            }
-            Data::Floats(floats) => {
-                let fresh = |row| (!values.is_null(row)).then(|| floats[row]);
-                let (floats, nulls) = collect(self.pick(fresh, |row| self.kept.values(row).float(column)));
-                Values::floats_to_array(data_type, floats, nulls)
-            }
-            Data::Wides(wides) => {
-                let fresh = |row| (!values.is_null(row)).then(|| wides[row]);
-                let (wides, nulls) = collect(self.pick(fresh, |row| self.kept.values(row).wide(column)));
-                Values::wides_to_array(data_type, wides, nulls)
-            }
-            Data::Bytes(bytes) => {
-                let fresh = |row| (!values.is_null(row)).then(|| bytes.value(row));
-                Values::bytes_to_array(data_type, self.pick(fresh, |row| self.kept.values(row).bytes(column)))
-            }
-        }
-    }
-
-    /// The same where there is no batch.
-    fn kept_column(&self, column: usize, data_type: &DataType) -> Result<ArrayRef> {
-        if self.rows.iter().any(|&row| row >= FRESH) {
+    fn value_column(&self, rows: &[Row<'_>], column: usize, data_type: &DataType) -> Result<ArrayRef> {
+        // Without a batch, all rows are kept.
+        let fresh = self.input.values.get(column);
+        if fresh.is_none() && self.rows.iter().any(|&row| row >= FRESH) {
             return Err(Error::internal("a row of a batch without one"));
         }
-        let rows = self.rows.iter().map(|&row| self.kept.values(row));
+        let present = |row| fresh.filter(|values| !values.is_null(row)).map(|values| &values.data);
         match self.plan.value_forms[column] {
             Form::Word => {
-                let (words, nulls) = collect(rows.map(|row| row.word(column)));
+                let fresh = |row| if let Some(Data::Words(words)) = present(row) { Some(words[row]) } else { None };
+                let (words, nulls) = collect(values(rows, fresh, |row| row.word(column)));
                 Values::words_to_array(data_type, words, nulls)
             }
             Form::Float => {
-                let (floats, nulls) = collect(rows.map(|row| row.float(column)));
+                let fresh = |row| if let Some(Data::Floats(floats)) = present(row) { Some(floats[row]) } else { None };
+                let (floats, nulls) = collect(values(rows, fresh, |row| row.float(column)));
                 Values::floats_to_array(data_type, floats, nulls)
             }
             Form::Wide => {
-                let (wides, nulls) = collect(rows.map(|row| row.wide(column)));
+                let fresh = |row| if let Some(Data::Wides(wides)) = present(row) { Some(wides[row]) } else { None };
+                let (wides, nulls) = collect(values(rows, fresh, |row| row.wide(column)));
                 Values::wides_to_array(data_type, wides, nulls)
             }
-            Form::Bytes => Values::bytes_to_array(data_type, rows.map(|row| row.bytes(column))),
+            Form::Bytes => {
+                let fresh =
+                    |row| if let Some(Data::Bytes(bytes)) = present(row) { Some(bytes.value(row)) } else { None };
+                Values::bytes_to_array(data_type, values(rows, fresh, |row| row.bytes(column)))
+            }
         }
     }
+}
+
+/// Where the values of a row are.
+enum Row<'a> {
+    Fresh(usize),
+    Kept(PackedRow<'a>),
+}
+
+fn values<'a, T>(
+    rows: &[Row<'a>],
+    fresh: impl Fn(usize) -> T,
+    kept: impl Fn(&PackedRow<'a>) -> T,
+) -> impl Iterator<Item = T> {
+    rows.iter().map(move |row| match row {
+        Row::Fresh(row) => fresh(*row),
+        Row::Kept(row) => kept(row),
+    })
 }

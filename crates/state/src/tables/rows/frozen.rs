@@ -15,6 +15,9 @@ use crate::tables::keys::FrozenKeys;
 use crate::tables::pages::{FrozenPages, PAGE_SLOTS};
 use crate::tables::values::Form;
 
+/// More would push each other out of the cache.
+const PREFETCHED_ROWS_MAX: usize = 1024;
+
 /// Packed rows as of a snapshot.
 #[derive(Clone, Debug)]
 pub struct FrozenPacked {
@@ -49,6 +52,9 @@ struct PackedColumn {
 impl Find for PackedColumn {
     fn find<'t>(&'t self, placed: Placed<'_>, into: &mut Gathered<'t>) {
         let row = |row: RowRef| self.rows.get(row.slot);
+        if self.column == 0 && placed.rows.len() <= PREFETCHED_ROWS_MAX {
+            PackedRow::prefetch(placed.rows.iter().copied().map(row));
+        }
         match self.form {
             Form::Word => into.put_words(placed, |of| row(of).word(self.column)),
             Form::Float => {

@@ -16,6 +16,9 @@ const WIDTHS: usize = u64::BITS as usize / WIDTH_BITS;
 /// Every other width of a word.
 const ALTERNATE: u64 = 0x0f0f_0f0f_0f0f_0f0f;
 
+const CACHE_LINE_BYTES: usize = 64;
+const PREFETCHED_BYTES: usize = 3 * CACHE_LINE_BYTES;
+
 /// Words from here on, either way, are large.
 const LARGE: u64 = 1 << 32;
 
@@ -69,18 +72,18 @@ impl Layout {
     /// Appends a row, of which `values` are the columns.
     pub fn pack(&self, values: &[Values], row: usize, into: &mut Vec<u8>) {
         let start = into.len();
-        into.resize(start + self.start, 0);
-        let mut end = 0;
+        // All bytes of a number are written, as that takes one instruction; the next one overwrites those that it does not need.
+        into.resize(start + self.start + self.numbers * size_of::<u64>(), 0);
+        let (head, mut at, mut end) = (&mut into[start..], self.start, 0);
         for (column, values) in self.columns.iter().zip(values) {
             if values.is_null(row) {
                 continue;
             }
             let mut put = |number: usize, value: u64, least: usize| {
                 let width = (u64::BITS - value.leading_zeros()).div_ceil(8).max(least as u32) as usize;
-                into[start + number / 2] |= (width << (number % 2 * WIDTH_BITS)) as u8;
-                // All bytes are copied, as that takes one instruction, and those that are none of the number dropped.
-                into.extend_from_slice(&value.to_le_bytes());
-                into.truncate(into.len() - (size_of::<u64>() - width));
+                head[number / 2] |= (width << (number % 2 * WIDTH_BITS)) as u8;
+                head[at..at + size_of::<u64>()].copy_from_slice(&value.to_le_bytes());
+                at += width;
             };
             match &values.data {
                 Data::Words(words) => put(column.number, zigzag(words[row].wrapping_sub(column.base)), 1),
@@ -96,8 +99,11 @@ impl Layout {
                 }
             }
         }
-        for values in values.iter().filter(|values| !values.is_null(row)) {
-            if let Data::Bytes(bytes) = &values.data {
+        into.truncate(start + at);
+        for values in values {
+            if let Data::Bytes(bytes) = &values.data
+                && !values.is_null(row)
+            {
                 into.extend_from_slice(bytes.value(row));
             }
         }
@@ -113,7 +119,7 @@ pub struct PackedRow<'a> {
 
 impl<'a> PackedRow<'a> {
     /// Where a number begins, and how many bytes it has.
-    #[inline]
+    #[inline(always)]
     fn find(&self, number: usize) -> (usize, usize) {
         let (mut at, mut first) = (self.layout.start, 0);
         while number - first >= WIDTHS {
@@ -124,7 +130,7 @@ impl<'a> PackedRow<'a> {
         (at + sum(widths & ((1 << bit) - 1)), (widths >> bit) as usize % (1 << WIDTH_BITS))
     }
 
-    #[inline]
+    #[inline(always)]
     fn number(&self, number: usize) -> Option<u64> {
         let (at, width) = self.find(number);
         (width > 0).then(|| load(self.bytes, at) & (u64::MAX >> (u64::BITS as usize - 8 * width)))
@@ -143,9 +149,26 @@ impl<'a> PackedRow<'a> {
     }
 
     /// Where the last string of the first columns ends, from where the strings begin.
+    #[inline(always)]
     fn end(&self, columns: usize) -> usize {
-        let strings = self.layout.columns[..columns].iter().rev().filter(|column| column.form == Form::Bytes);
-        strings.filter_map(|column| self.number(column.number)).next().unwrap_or_default() as usize
+        for column in self.layout.columns[..columns].iter().rev() {
+            if column.form == Form::Bytes
+                && let Some(end) = self.number(column.number)
+            {
+                return end as usize;
+            }
+        }
+        0
+    }
+
+    /// Has the first bytes of rows come to the cache, all at once: where a column is read, each row waits for the one before.
+    pub fn prefetch(rows: impl Iterator<Item = Self>) {
+        let bytes = |row: Self| {
+            (0..PREFETCHED_BYTES)
+                .step_by(CACHE_LINE_BYTES)
+                .filter_map(move |at| row.bytes.get(at.min(row.bytes.len().saturating_sub(1))))
+        };
+        std::hint::black_box(rows.flat_map(bytes).fold(0, |all, byte| all | byte));
     }
 
     /// Whether a column is null.
