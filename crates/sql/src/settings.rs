@@ -141,6 +141,9 @@ const TEXTS: &[TextKey] = &[
         "'IGNORE': what RAND, UUID and lookups give for a row may differ when the row is updated",
         |_, value| is_one_of(value, &["IGNORE"]),
     ),
+    ("table.column-expansion-strategy", "'': * stands for all columns; name those that are wanted", |_, value| {
+        value.is_empty().then_some(())
+    }),
     ("table.exec.legacy-cast-behaviour", "'DISABLED'; TRY_CAST gives NULL where CAST fails", |_, value| {
         is_one_of(value, &["DISABLED"])
     }),

@@ -100,7 +100,7 @@ pub(super) fn fields(object: &str) -> Result<Vec<String>> {
 fn canonical(row: &str, exactness: Exactness) -> String {
     let (mut out, mut number, mut quoted, mut escaped) =
         (String::with_capacity(row.len()), String::new(), false, false);
-    for letter in row.chars() {
+    for letter in with_pairs_joined(row).chars() {
         // `true`, `false` and `null` have letters of numbers, but none begins with one.
         let begins = letter.is_ascii_digit() || letter == '-';
         if !quoted && (begins || !number.is_empty() && matches!(letter, '+' | '.' | 'e' | 'E')) {
@@ -121,6 +121,28 @@ fn canonical(row: &str, exactness: Exactness) -> String {
         }
     }
     out
+}
+
+/// Flink writes characters beyond 16 bits as two escapes: `\uD83D\uDCE6`.
+fn with_pairs_joined(row: &str) -> String {
+    let (mut joined, mut rest) = (String::new(), row);
+    while let Some((before, behind)) = rest.split_once('\\') {
+        joined.push_str(before);
+        let unit = |at: usize| u16::from_str_radix(behind.get(at..at + 5)?.strip_prefix('u')?, 16).ok();
+        let pair = unit(0).zip(unit(6)).and_then(|units| char::decode_utf16(<[u16; 2]>::from(units)).next()?.ok());
+        rest = match pair.filter(|letter| letter.len_utf16() == 2) {
+            Some(letter) => {
+                joined.push(letter);
+                &behind[11..]
+            }
+            None => {
+                let mut letters = behind.chars();
+                joined.extend(['\\'].into_iter().chain(letters.next()));
+                letters.as_str()
+            }
+        };
+    }
+    joined + rest
 }
 
 fn in_one_form(number: &str, exactness: Exactness) -> String {

@@ -56,8 +56,12 @@ pub(crate) fn prefix(parser: &mut Parser) -> Option<Parsed> {
     if is(parser, "TRIM") && is_word(parser.peek_nth_token_ref(3), "FROM") {
         return trim(parser);
     }
-    if is(parser, "POSITION") && has_start(parser) {
+    if is(parser, "POSITION") && has_between_arguments(parser, "FROM") {
         return Some(position(parser));
+    }
+    if is(parser, "CEILING") && has_between_arguments(parser, "TO") {
+        parser.advance_token();
+        return Some(parser.parse_ceil_floor_expr(true));
     }
     let (_, read) = functions.into_iter().find(|(name, _)| is(parser, name))?;
     let name = parser.next_token().span;
@@ -256,8 +260,8 @@ fn trim(parser: &mut Parser) -> Option<Parsed> {
     Some(trimmed(parser))
 }
 
-/// Whether FROM stands within the parentheses that open behind the next word.
-fn has_start(parser: &Parser) -> bool {
+/// Whether a word stands between the parentheses of the call that comes next, outside of any others.
+fn has_between_arguments(parser: &Parser, word: &str) -> bool {
     let mut open = 0;
     for place in 1..DIFFERENCE_TOKENS_MAX {
         let token = parser.peek_nth_token_ref(place);
@@ -265,7 +269,7 @@ fn has_start(parser: &Parser) -> bool {
             Token::LParen => open += 1,
             Token::RParen => open -= 1,
             Token::EOF => return false,
-            _ if open == 1 && is_word(token, "FROM") => return true,
+            _ if open == 1 && is_word(token, word) => return true,
             _ => {}
         }
         if open == 0 {
