@@ -45,6 +45,8 @@ struct Arguments {
 struct Measured {
     changes: u64,
     handed_on: u64,
+    /// At the end.
+    state_bytes: u64,
     cpu_seconds: f64,
     peak_mib: f64,
 }
@@ -54,8 +56,8 @@ fn main() -> ExitCode {
 }
 
 async fn all(arguments: Arguments) -> Result<()> {
-    println!("| query | scale | changes read | rows handed on | CPU s | peak MiB | CPU s of the peer |");
-    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: |");
+    println!("| query | scale | changes read | rows handed on | state, KiB | CPU s | peak MiB | CPU s of the peer |");
+    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     for scale in &arguments.scales {
         for suite in Suite::all(*scale) {
             let tables = tempfile::tempdir()?;
@@ -68,11 +70,11 @@ async fn all(arguments: Arguments) -> Result<()> {
                 let file = tables.path().join("job.sql");
                 std::fs::write(&file, suite.in_files(!arguments.no_keys, tables.path()) + &into_nothing(query))?;
                 let own = if arguments.peer_only {
-                    "| | |".to_owned()
+                    "| | | |".to_owned()
                 } else {
-                    let Measured { changes, handed_on, cpu_seconds, peak_mib } =
+                    let Measured { changes, handed_on, state_bytes, cpu_seconds, peak_mib } =
                         measured(&file, &arguments.set).await?;
-                    format!("{changes} | {handed_on} | {cpu_seconds:.2} | {peak_mib:.0}")
+                    format!("{changes} | {handed_on} | {} | {cpu_seconds:.2} | {peak_mib:.0}", state_bytes >> 10)
                 };
                 let peer =
                     arguments.peer.as_ref().zip(arguments.peer_pid).map(|(command, pid)| peer(command, pid, &file));
@@ -110,6 +112,7 @@ async fn measured(script: &Path, options: &[String]) -> Result<Measured> {
     Ok(Measured {
         changes: subtasks(true).map(|subtask| subtask.rows_in).sum(),
         handed_on: subtasks(false).map(|subtask| subtask.rows_out).sum(),
+        state_bytes: subtasks(false).map(|subtask| subtask.state_bytes).sum(),
         cpu_seconds: cpu_seconds(pid)? - before,
         peak_mib: memory_mib(pid, "VmHWM")?,
     })
