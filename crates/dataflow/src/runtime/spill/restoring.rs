@@ -20,7 +20,7 @@ use weir_types::{Code, Error, Result};
 
 use super::space::{Job, SpillSpace};
 
-/// Keys that are looked up at once; each takes reading a block of every file.
+/// Keys that are looked up at once, at most; each takes reading a block of every file.
 const KEYS_AT_ONCE: usize = 16;
 /// Batches that are read ahead: at least, and at most while they leave keys incomplete.
 const BATCHES_AHEAD: (usize, usize) = (4, 12);
@@ -162,7 +162,9 @@ impl Restoring {
             self.finder = Some(finder);
             return ready;
         }
-        let wanted: BTreeSet<u64> = hashes.iter().copied().filter(is_missing).take(KEYS_AT_ONCE).collect();
+        // The first result waits for one key alone.
+        let count = KEYS_AT_ONCE.min(1 + self.found.len());
+        let wanted: BTreeSet<u64> = hashes.iter().copied().filter(is_missing).take(count).collect();
         self.found.extend(&wanted);
         let stored = Arc::clone(&self.stored);
         self.finding = Some(self.space.start(move || {
