@@ -60,7 +60,9 @@ fn each_query_is_right_and_hands_on_a_few_rows_for_each_change() {
         suite.write(directory).expect("tables");
         let mut costly = Vec::new();
         for ((number, query), limit) in (1..).zip(&suite.queries).zip(limits) {
-            let script = suite.in_files(true, directory) + &written(number, query, directory);
+            // Aggregates emit once per batch: batches have to be cut by their size, not by how fast files are decoded.
+            let by_size = "SET 'execution.buffer-timeout' = '1 h';".to_owned();
+            let script = by_size + &suite.in_files(true, directory) + &written(number, query, directory);
             let work = run(&script, &[Leg::to_the_end(1)])
                 .unwrap_or_else(|error| panic!("{} {number}: {error}", suite.name))
                 .work;
