@@ -1,6 +1,5 @@
 //! Columns as they are read, value by value. What a text or a number says to a column is the same in every format.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow::array::{
@@ -8,19 +7,12 @@ use arrow::array::{
     StringArray, StructArray, make_array,
 };
 use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer};
-use arrow_schema::{ArrowError, DataType, FieldRef, Fields, TimeUnit};
+use arrow_schema::{ArrowError, DataType, FieldRef, TimeUnit};
 use weir_functions::nulls::NullsBuilder;
 use weir_functions::types;
 
-use super::json_text::{Cursor, Expected};
-use super::{Flaw, scalars, times};
-
-/// With more columns, names are looked up in a table.
-const SEARCHED_MAX: usize = 16;
-
-/// Of so many members of an object, and of so long ones, it is remembered how they were written.
-const MEMBERS_MAX: usize = 1024;
-const MEMBER_BYTES_MAX: usize = 128;
+use super::json_text::Cursor;
+use super::{Columns, Flaw, scalars, times};
 
 /// How values that are no texts of their own were written, where somebody says so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -192,7 +184,7 @@ impl Column {
 
     /// The same for a DECIMAL that comes next, with the place behind it.
     #[inline(always)]
-    fn push_small_decimal<'a>(&mut self, cursor: Cursor<'a>) -> Option<Cursor<'a>> {
+    pub(super) fn push_small_decimal<'a>(&mut self, cursor: Cursor<'a>) -> Option<Cursor<'a>> {
         let (Values::Decimals(values), DataType::Decimal128(precision, scale)) =
             (&mut self.values, self.field.data_type())
         else {
@@ -416,121 +408,4 @@ fn fixed(data_type: &DataType, rows: usize, nulls: Option<NullBuffer>, values: B
 
 fn unknown(data_type: &DataType) -> ArrowError {
     ArrowError::SchemaError(format!("no values of type {data_type} are read"))
-}
-
-/// The columns of a row.
-pub(super) struct Columns {
-    pub(super) all: Vec<Column>,
-    /// Where each one is, if there are many.
-    places: HashMap<String, usize>,
-    /// How the members of the last object were written, from the end of the value before to the colon: the next one is probably written
-    /// alike, and then its names need no reading.
-    members: Vec<(Expected, Member)>,
-}
-
-/// What a member of an object is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Member {
-    /// The value of a column.
-    Column(usize),
-    /// Nothing that is read.
-    Unknown,
-}
-
-impl Columns {
-    pub(super) fn new(fields: &Fields) -> Self {
-        let places = fields.iter().enumerate().map(|(place, field)| (field.name().clone(), place));
-        let places = if fields.len() > SEARCHED_MAX { places.collect() } else { HashMap::new() };
-        Self { all: fields.iter().map(Column::new).collect(), places, members: Vec::new() }
-    }
-
-    /// Reads on in an object, behind so many members, as long as they are written as in the last one, and have numbers or texts that
-    /// need no closer look. The columns had `rows` values each. Answers how many members that were, and how many of them were columns.
-    ///
-    /// Nothing in here takes the cursor's address, so that it stays in registers.
-    #[inline(always)]
-    pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
-        let (mut here, mut members, mut filled) = (*cursor, 0, 0);
-        for (written, member) in self.members.get(before..).unwrap_or_default() {
-            let Some((value, first)) = here.behind(written) else { break };
-            let behind = match *member {
-                Member::Unknown if first == b'"' => value.plain_string().map(|(_, behind)| behind),
-                Member::Unknown => value.plain_number(),
-                Member::Column(place) => match &mut self.all[place] {
-                    column if column.len() > rows => None,
-                    column if first == b'"' => match value.plain_string() {
-                        Some((text, behind)) if column.push_text(text) => Some(behind),
-                        _ => None,
-                    },
-                    column if column.is_integer() => column.push_small_integer(value.small_integer()),
-                    column => column.push_small_decimal(value),
-                },
-            };
-            let Some(behind) = behind else { break };
-            (here, members, filled) = (behind, members + 1, filled + usize::from(*member != Member::Unknown));
-        }
-        cursor.go_to(here);
-        (members, filled)
-    }
-
-    /// The next member of an object, which has so many before it; none behind the last one, whose end is passed over.
-    ///
-    /// # Errors
-    /// If something else than a member comes next.
-    #[inline(always)]
-    pub(super) fn member(
-        &mut self,
-        before: usize,
-        cursor: &mut Cursor<'_>,
-        unescaped: &mut String,
-    ) -> Result<Option<Member>, Flaw> {
-        if let Some((written, member)) = self.members.get(before)
-            && cursor.pass_text(written)
-        {
-            return Ok(Some(*member));
-        }
-        let start = *cursor;
-        if cursor.peek() == Some(b'}') {
-            cursor.pass();
-            return Ok(None);
-        }
-        self.other_member(before, start, cursor, unescaped)
-    }
-
-    /// The same where it is not written as in the last object, from `start` on.
-    fn other_member<'a>(
-        &mut self,
-        before: usize,
-        start: Cursor<'a>,
-        cursor: &mut Cursor<'a>,
-        unescaped: &mut String,
-    ) -> Result<Option<Member>, Flaw> {
-        let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
-        let member = self.place(name).map_or(Member::Unknown, Member::Column);
-        let written = cursor.since(start);
-        if written.len() > MEMBER_BYTES_MAX || before >= MEMBERS_MAX {
-            self.members.truncate(before);
-        } else {
-            if self.members.len() <= before {
-                self.members.push((Expected::default(), member));
-            }
-            let place = before.min(self.members.len() - 1);
-            self.members[place].0.set(written);
-            self.members[place].1 = member;
-        }
-        Ok(Some(member))
-    }
-
-    fn place(&self, name: &str) -> Option<usize> {
-        let is = |column: &Column| column.name() == name;
-        if self.places.is_empty() { self.all.iter().position(is) } else { self.places.get(name).copied() }
-    }
-
-    pub(super) fn truncate(&mut self, rows: usize) {
-        self.all.iter_mut().for_each(|column| column.truncate(rows));
-    }
-
-    pub(super) fn finish(&mut self) -> Result<Vec<ArrayRef>, ArrowError> {
-        self.all.iter_mut().map(Column::finish).collect()
-    }
 }

@@ -13,9 +13,10 @@ use weir_types::connector::{DELETED_COLUMN, KEY_FIELDS};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
-use super::columns::{Member, Values, Written};
+use super::columns::{Values, Written};
 use super::json::{self, Objects};
 use super::json_text::Cursor;
+use super::members::Member;
 use super::rows::{Decoder, Read, Rows};
 use super::times::SECONDS_A_DAY;
 use super::{Column, Columns, Flaw, check_types, ignore_option};

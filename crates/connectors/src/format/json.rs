@@ -11,8 +11,9 @@ use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
 
-use super::columns::{Member, Values, Written};
+use super::columns::{Values, Written};
 use super::json_text::{Cursor, push_without_blanks};
+use super::members::Member;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::{Column, Columns, Flaw, check_types, is_scalar, times};
 

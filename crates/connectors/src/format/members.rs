@@ -1,0 +1,133 @@
+//! The columns of a row, and which of them the members of an object of JSON are for.
+
+use std::collections::HashMap;
+
+use arrow::array::ArrayRef;
+use arrow_schema::{ArrowError, Fields};
+
+use super::json_text::{Cursor, Expected};
+use super::{Column, Flaw};
+
+/// With more columns, names are looked up in a table.
+const SEARCHED_MAX: usize = 16;
+
+/// Of so many members of an object, and of so long ones, it is remembered how they were written.
+const MEMBERS_MAX: usize = 1024;
+const MEMBER_BYTES_MAX: usize = 128;
+
+/// The columns of a row.
+pub(super) struct Columns {
+    pub(super) all: Vec<Column>,
+    /// Where each one is, if there are many.
+    places: HashMap<String, usize>,
+    /// How the members of the last object were written, from the end of the value before to the colon: the next one is probably written
+    /// alike, and then its names need no reading.
+    members: Vec<(Expected, Member)>,
+}
+
+/// What a member of an object is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Member {
+    /// The value of a column.
+    Column(usize),
+    /// Nothing that is read.
+    Unknown,
+}
+
+impl Columns {
+    pub(super) fn new(fields: &Fields) -> Self {
+        let places = fields.iter().enumerate().map(|(place, field)| (field.name().clone(), place));
+        let places = if fields.len() > SEARCHED_MAX { places.collect() } else { HashMap::new() };
+        Self { all: fields.iter().map(Column::new).collect(), places, members: Vec::new() }
+    }
+
+    /// Reads on in an object, behind so many members, as long as they are written as in the last one, and have numbers or texts that
+    /// need no closer look. The columns had `rows` values each. Answers how many members that were, and how many of them were columns.
+    ///
+    /// Nothing in here takes the cursor's address, so that it stays in registers.
+    #[inline(always)]
+    pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
+        let (mut here, mut members, mut filled) = (*cursor, 0, 0);
+        for (written, member) in self.members.get(before..).unwrap_or_default() {
+            let Some((value, first)) = here.behind(written) else { break };
+            let behind = match *member {
+                Member::Unknown if first == b'"' => value.plain_string().map(|(_, behind)| behind),
+                Member::Unknown => value.plain_number(),
+                Member::Column(place) => match &mut self.all[place] {
+                    column if column.len() > rows => None,
+                    column if first == b'"' => match value.plain_string() {
+                        Some((text, behind)) if column.push_text(text) => Some(behind),
+                        _ => None,
+                    },
+                    column if column.is_integer() => column.push_small_integer(value.small_integer()),
+                    column => column.push_small_decimal(value),
+                },
+            };
+            let Some(behind) = behind else { break };
+            (here, members, filled) = (behind, members + 1, filled + usize::from(*member != Member::Unknown));
+        }
+        cursor.go_to(here);
+        (members, filled)
+    }
+
+    /// The next member of an object, which has so many before it; none behind the last one, whose end is passed over.
+    ///
+    /// # Errors
+    /// If something else than a member comes next.
+    #[inline(always)]
+    pub(super) fn member(
+        &mut self,
+        before: usize,
+        cursor: &mut Cursor<'_>,
+        unescaped: &mut String,
+    ) -> Result<Option<Member>, Flaw> {
+        if let Some((written, member)) = self.members.get(before)
+            && cursor.pass_text(written)
+        {
+            return Ok(Some(*member));
+        }
+        let start = *cursor;
+        if cursor.peek() == Some(b'}') {
+            cursor.pass();
+            return Ok(None);
+        }
+        self.other_member(before, start, cursor, unescaped)
+    }
+
+    /// The same where it is not written as in the last object, from `start` on.
+    fn other_member<'a>(
+        &mut self,
+        before: usize,
+        start: Cursor<'a>,
+        cursor: &mut Cursor<'a>,
+        unescaped: &mut String,
+    ) -> Result<Option<Member>, Flaw> {
+        let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
+        let member = self.place(name).map_or(Member::Unknown, Member::Column);
+        let written = cursor.since(start);
+        if written.len() > MEMBER_BYTES_MAX || before >= MEMBERS_MAX {
+            self.members.truncate(before);
+        } else {
+            if self.members.len() <= before {
+                self.members.push((Expected::default(), member));
+            }
+            let place = before.min(self.members.len() - 1);
+            self.members[place].0.set(written);
+            self.members[place].1 = member;
+        }
+        Ok(Some(member))
+    }
+
+    fn place(&self, name: &str) -> Option<usize> {
+        let is = |column: &Column| column.name() == name;
+        if self.places.is_empty() { self.all.iter().position(is) } else { self.places.get(name).copied() }
+    }
+
+    pub(super) fn truncate(&mut self, rows: usize) {
+        self.all.iter_mut().for_each(|column| column.truncate(rows));
+    }
+
+    pub(super) fn finish(&mut self) -> Result<Vec<ArrayRef>, ArrowError> {
+        self.all.iter_mut().map(Column::finish).collect()
+    }
+}
