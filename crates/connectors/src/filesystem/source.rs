@@ -1,7 +1,8 @@
 //! Reads files, one after the other: a file is a split, its position counts records.
 //!
 //! Bytes are read, decompressed and cut into records in a thread of the file's own, at most [`CHUNKS_AHEAD`] chunks ahead. It decodes
-//! lines and Parquet too; the compute thread decodes the other formats, whose schemas may have to be waited for. Going on from a position reads the file from its beginning and passes over what comes before.
+//! lines and Parquet too; the compute thread decodes the other formats, whose schemas may have to be waited for. Going on
+//! from a position reads the file from its beginning and passes over what comes before.
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
@@ -140,7 +141,7 @@ impl FilesystemSource {
         thread::spawn("file", move || {
             let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
             let take_rows = |rows, records| sender.blocking_send(Ok(Read::Rows(rows, records))).is_ok();
-            let read = match reading {
+            let read = thread::guarded(|| match reading {
                 Reading::Texts(framing, header) => {
                     let names = columns.fields().iter().map(|field| field.name().clone()).collect();
                     format::file_decoder(&connector, columns, &io).and_then(|decoder| {
@@ -155,7 +156,7 @@ impl FilesystemSource {
                 Reading::Blocks => binary::read_blocks(&theirs, (position, end), records_max, take),
                 Reading::Delimited => binary::read_delimited(&theirs, position, records_max, take),
                 Reading::RowGroups => read_parquet(&theirs, columns, position, records_max, take_rows),
-            };
+            });
             let read = match read {
                 Err(missing) if may_be_gone && missing.code == Code::NotFound => {
                     pass_over(&table, &root, &theirs, missing)
