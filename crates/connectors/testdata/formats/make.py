@@ -100,6 +100,8 @@ def parquet() -> None:
         "at": arrow.array([time.datetime(9999, 12, 31, 23, 59, 59, 999999), None], micros),
     })
     pyarrow.parquet.write_table(table, HERE / "pyarrow.parquet", use_deprecated_int96_timestamps=True, compression="zstd")
+    plain = {"compression": "none", "use_dictionary": False, "write_statistics": False}
+    pyarrow.parquet.write_table(arrow.table({"name": ["Annabel"]}), HERE / "checksums.parquet", write_page_checksum=True, **plain)
 
 
 if __name__ == "__main__":

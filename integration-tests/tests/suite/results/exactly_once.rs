@@ -11,7 +11,7 @@ use weir_proto::pb::client::v1::JobState;
 
 use crate::support::exactly_once::{each_once, exact_script, expected, nothing_undecided};
 use crate::support::usage;
-use crate::support::{append, covering, drain, goes_on, has_read, read, readings, submit};
+use crate::support::{append, covering, drain, goes_on, has_read, read, readings, sorted_readings, submit};
 
 /// Rows that are there before the first step, and that each step adds.
 const ROWS: u64 = 1_000;
@@ -234,12 +234,6 @@ fn files(cluster: &Cluster) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("JSON lines")).collect()
 }
 
-fn sorted(rows: &[Value]) -> Vec<String> {
-    let mut texts: Vec<String> = rows.iter().map(|row| format!("{} {}", row["sensor"], row["reading"])).collect();
-    texts.sort();
-    texts
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bounded_job_ends_finished_with_all_of_its_output_whoever_is_killed_at_its_end() {
     for (process, step) in [
@@ -265,7 +259,7 @@ async fn a_bounded_job_ends_finished_with_all_of_its_output_whoever_is_killed_at
         }
         job_in_state(&cluster, &job, JobState::Finished).await;
         assert_eq!(each_once(&read(&cluster, "test/out")), expected(&rows), "{step}");
-        assert_eq!(sorted(&files(&cluster)), sorted(&rows), "{step}");
+        assert_eq!(sorted_readings(&files(&cluster)), sorted_readings(&rows), "{step}");
         nothing_undecided(&cluster, "test/out");
     }
 }

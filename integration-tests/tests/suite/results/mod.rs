@@ -3,6 +3,7 @@
 mod exactly_once;
 mod kafka;
 mod new_files;
+mod parquet;
 mod patterns;
 mod real_data;
 mod small_jobs;

@@ -50,6 +50,13 @@ pub(crate) fn submit(cluster: &Cluster, script: &str, arguments: &[&str]) -> Str
     cluster.weir_json(&all)["id"].as_str().expect("a job id").to_owned()
 }
 
+/// The sensor and the reading of each row, in an order that is the same for the same rows.
+pub(crate) fn sorted_readings(rows: &[Value]) -> Vec<String> {
+    let mut texts: Vec<String> = rows.iter().map(|row| format!("{} {}", row["sensor"], row["reading"])).collect();
+    texts.sort();
+    texts
+}
+
 /// Waits until the job runs and has read `rows` rows in its present attempt.
 pub(crate) async fn has_read(cluster: &Cluster, job: &str, rows: u64) {
     job_until(cluster, job, &format!("{rows} rows read"), |detail| {

@@ -122,6 +122,18 @@ fn nested_values_and_timestamps_in_96_bits_of_another_writer_are_read() {
 }
 
 #[test]
+fn a_changed_value_is_noticed_where_its_page_has_a_checksum() {
+    let mut file = include_bytes!("../../../testdata/formats/checksums.parquet").to_vec();
+    let column = [field("name", DataType::Utf8)];
+    assert_eq!(read(&file, &column, 0).unwrap(), "{\"name\":\"Annabel\"}\n");
+    let place = memchr::memmem::find(&file, b"Annabel").unwrap();
+    file[place] = b'E';
+    let error = read(&file, &column, 0).unwrap_err();
+    assert_eq!(error.code, Code::MalformedRecord);
+    assert!(error.detail.unwrap().contains("checksum"));
+}
+
+#[test]
 fn a_damaged_file_is_refused_and_never_taken_for_a_shorter_one() {
     let file = written(&[numbers(0..5)], "UNCOMPRESSED");
     let column = [field("n", DataType::Int32)];
