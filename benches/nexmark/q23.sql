@@ -7,7 +7,7 @@ CREATE TABLE q23 (
 ) WITH ('connector' = 'blackhole');
 INSERT INTO q23
 SELECT bidder, price, channel, url, b.extra AS bid_extra, p.id AS person_id, name, emailAddress, creditCard, city,
-    state, p.extra AS person_extra, itemName, description, initialBid, reserve, a.dateTime AS auction_dateTime,
+    state, p.extra AS person_extra, itemName, description, initialBid, reserve, a.`dateTime` AS auction_dateTime,
     expires, seller, category, a.extra AS auction_extra
 FROM bid b
 JOIN person p ON p.id = b.bidder

@@ -2,4 +2,5 @@
 
 pub mod harness;
 pub mod measure;
+pub mod peer;
 pub mod subtasks;

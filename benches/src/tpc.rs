@@ -1,14 +1,15 @@
 //! TPC-H and the CH-benCHmark over tables that change, on clusters of real processes that are fresh for every run: what each query
 //! costs at several scales. `benches/README.md` says how to read it.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use weir_benches::harness;
 use weir_benches::measure::{cpu_seconds, memory_mib};
+use weir_benches::peer::PeerArgs;
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_until_within;
 use weir_proto::pb::client::v1::{JobDetail, JobState};
@@ -31,12 +32,8 @@ struct Arguments {
     /// An option of the job, KEY=VALUE
     #[arg(long)]
     set: Vec<String>,
-    /// A command that runs the script which is named behind it in another engine, and ends when the job has
-    #[arg(long, requires = "peer_pid")]
-    peer: Option<PathBuf>,
-    /// The process of that engine whose CPU seconds count
-    #[arg(long)]
-    peer_pid: Option<u32>,
+    #[command(flatten)]
+    peer: PeerArgs,
     /// Run the scripts in that engine alone
     #[arg(long, requires = "peer")]
     peer_only: bool,
@@ -76,9 +73,9 @@ async fn all(arguments: Arguments) -> Result<()> {
                         measured(&file, &arguments.set).await?;
                     format!("{changes} | {handed_on} | {} | {cpu_seconds:.2} | {peak_mib:.0}", state_bytes >> 10)
                 };
-                let peer =
-                    arguments.peer.as_ref().zip(arguments.peer_pid).map(|(command, pid)| peer(command, pid, &file));
-                let peer = peer.transpose()?.flatten().map(|seconds| format!("{seconds:.2}")).unwrap_or_default();
+                // Left empty where it does not run the script to its end.
+                let peer = arguments.peer.peer().and_then(|peer| peer.run(&file).ok());
+                let peer = peer.map(|cost| format!("{:.2}", cost.cpu_seconds)).unwrap_or_default();
                 println!("| {name} | {scale} | {own} | {peer} |");
             }
         }
@@ -116,12 +113,4 @@ async fn measured(script: &Path, options: &[String]) -> Result<Measured> {
         cpu_seconds: cpu_seconds(pid)? - before,
         peak_mib: memory_mib(pid, "VmHWM")?,
     })
-}
-
-/// The CPU seconds of another engine; none if it does not run the script to its end.
-fn peer(command: &Path, pid: u32, script: &Path) -> Result<Option<f64>> {
-    let before = cpu_seconds(pid)?;
-    let ran =
-        Command::new(command).arg(script).output().with_context(|| format!("could not start {}", command.display()))?;
-    Ok(Some(cpu_seconds(pid)? - before).filter(|_| ran.status.success()))
 }

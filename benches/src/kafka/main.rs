@@ -11,10 +11,11 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
 use weir_benches::harness;
+use weir_benches::peer::PeerArgs;
 use weir_integration_tests::kafka::Topics;
 use weir_testkit::kafka::{Kafka, Options};
 
-use throughput::{Job, Peer};
+use throughput::Job;
 
 /// Measure jobs that read and write Kafka.
 #[derive(Debug, Parser)]
@@ -27,12 +28,8 @@ struct Args {
     /// Runs of each job, after one of the other engine to warm it up; kills
     #[arg(long, default_value_t = 3)]
     runs: u32,
-    /// A command of the shell that runs a script in another engine until its job has ended; the file is added to it
-    #[arg(long, value_name = "COMMAND", requires = "peer_pid")]
-    peer: Option<String>,
-    /// The process of that engine whose CPU seconds count: its TaskManager
-    #[arg(long, value_name = "PID", requires = "peer")]
-    peer_pid: Option<u32>,
+    #[command(flatten)]
+    peer: PeerArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -55,7 +52,7 @@ async fn measure(args: Args) -> Result<()> {
     let is_wanted = |scenario| args.scenarios.is_empty() || args.scenarios.contains(&scenario);
     let kafka = Kafka::start(Options { optimised: true, ..Options::default() }).context("there is no Kafka")?;
     let topics = Topics::of(kafka, &[]).await;
-    let peer = args.peer.clone().zip(args.peer_pid).map(|(command, pid)| Peer { command, pid });
+    let peer = args.peer.peer();
     let few = [(Scenario::Read, Job::Read), (Scenario::Copy, Job::Copy)];
     let few: Vec<Job> = few.into_iter().filter(|(scenario, _)| is_wanted(*scenario)).map(|(_, job)| job).collect();
     if !few.is_empty() {

@@ -1,9 +1,10 @@
 //! What it costs a TaskManager to read a topic of Nexmark's bids, and to copy it.
 
-use std::process::Command;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use weir_benches::measure::{cpu_seconds, median, memory_mib};
+use weir_benches::measure::median;
+use weir_benches::peer::{Cost, Peer};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::kafka::Topics;
 use weir_kafka_client::{OffsetAt, Reader, Topic, TopicPartition};
@@ -17,18 +18,6 @@ const COLUMNS: &str =
 pub(crate) enum Job {
     Read,
     Copy,
-}
-
-/// Another engine, which runs already.
-pub(crate) struct Peer {
-    pub(crate) command: String,
-    pub(crate) pid: u32,
-}
-
-/// What a run took of a TaskManager.
-struct Cost {
-    cpu_seconds: f64,
-    peak_mib: f64,
 }
 
 /// A topic of bids.
@@ -145,18 +134,14 @@ impl<'a> Bids<'a> {
              INSERT INTO copies SELECT * FROM bids;\n"
         );
         let file = cluster.write("job.sql", &script);
-        let pid = peer.map_or_else(|| cluster.pid("tm-1"), |peer| peer.pid);
-        let before = cpu_seconds(pid)?;
-        if let Some(Peer { command, .. }) = peer {
-            let ran = Command::new("sh").args(["-c", &format!("{command} \"$0\""), &file]).output()?;
-            let said = String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned();
-            // Flink's client ends well whatever has become of the script.
-            ensure!(ran.status.success() && !said.contains("[ERROR]"), "the other engine has failed: {said}");
-        } else {
-            let rows = run_to_its_end(&cluster, &file)?;
-            ensure!(rows == self.records, "{rows} rows were written, of {}", self.records);
-        }
-        let cost = Cost { cpu_seconds: cpu_seconds(pid)? - before, peak_mib: memory_mib(pid, "VmHWM")? };
+        let cost = match peer {
+            Some(peer) => peer.run(Path::new(&file))?,
+            None => Cost::of(cluster.pid("tm-1"), || {
+                let rows = run_to_its_end(&cluster, &file)?;
+                ensure!(rows == self.records, "{rows} rows were written, of {}", self.records);
+                Ok(())
+            })?,
+        };
         if let Job::Copy = job {
             ensure!(self.offsets(&copy).await? >= self.records, "not all rows are committed to {copy}");
             self.topics.client.delete_topic(&copy).await?;

@@ -1,15 +1,26 @@
-//! Flink's figures, to compare with: a Markdown table with a row per query, as people write them down.
+//! Flink's figures, to compare with: of runs beside Weir's, or a Markdown table with a row per query, as people write them down.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use weir_benches::measure::median;
+use weir_benches::peer::Cost;
 
 /// What Flink made of one query.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) events_per_cpu_second: f64,
     pub(crate) peak_mib: f64,
+}
+
+impl Figures {
+    /// The medians of runs of so many events, if there are any.
+    pub(crate) fn of_runs(events: u64, runs: &[Cost]) -> Option<Self> {
+        let of = |figure: fn(&Cost) -> f64| median(runs.iter().map(figure).collect());
+        let events_per_cpu_second = events as f64 / of(|run| run.cpu_seconds);
+        (!runs.is_empty()).then(|| Self { events_per_cpu_second, peak_mib: of(|run| run.peak_mib) })
+    }
 }
 
 /// Reads the first table that has the columns "events per CPU-second" and "peak … memory".

@@ -13,8 +13,10 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::Parser;
 use weir_benches::harness;
+use weir_benches::peer::PeerArgs;
 use weir_integration_tests::cluster::binary_path;
 
+use flink::Figures;
 use run::{Measured, Outcome, Setting};
 
 /// Run Nexmark queries on local clusters and measure them.
@@ -56,8 +58,10 @@ struct Args {
     #[arg(long, conflicts_with_all = ["compare", "against"])]
     tls: bool,
     /// Print ratios to Flink's figures, a Markdown table
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "peer")]
     flink: Option<PathBuf>,
+    #[command(flatten)]
+    peer: PeerArgs,
 }
 
 fn main() -> ExitCode {
@@ -80,12 +84,12 @@ async fn measure(args: Args) -> Result<()> {
     let flink = args.flink.as_deref().map(flink::read).transpose()?.unwrap_or_default();
     let suite = || weir_sql_tests::nexmark::QUERIES.iter().map(|query| query.name.to_owned()).collect();
     let queries: Vec<String> = if args.queries.is_empty() { suite() } else { args.queries.clone() };
-    let own = binary_path("");
+    let (own, peer) = (binary_path(""), args.peer.peer());
     let mut all = Vec::new();
     let mut ratios = Vec::new();
-    println!("{}", table::header(!flink.is_empty()));
+    println!("{}", table::header(!flink.is_empty() || peer.is_some()));
     'queries: for query in &queries {
-        let mut runs = Vec::new();
+        let (mut runs, mut theirs) = (Vec::new(), Vec::new());
         let mut before: Vec<Measured> = earlier.iter().filter(|run| run.query == *query).cloned().collect();
         for number in 0..=args.runs {
             let against = args.against.as_ref().or(args.tls.then_some(&own));
@@ -100,10 +104,14 @@ async fn measure(args: Args) -> Result<()> {
                     Outcome::Measured(_) => {}
                 }
             }
+            if let Some(peer) = &peer {
+                let cost = run::run_in(peer, query, &setting).with_context(|| format!("query {query}"))?;
+                theirs.extend((number > 0).then_some(cost));
+            }
         }
-        let theirs = flink.get(query);
+        let theirs = Figures::of_runs(args.events, &theirs).or(flink.get(query).copied());
         ratios.extend(theirs.map(|theirs| table::events_per_cpu_second(&runs) / theirs.events_per_cpu_second));
-        println!("{}", table::row(&runs, &before, theirs));
+        println!("{}", table::row(&runs, &before, theirs.as_ref()));
         all.extend(runs);
         if let Some(path) = &args.output {
             harness::write_results(path, &all)?;

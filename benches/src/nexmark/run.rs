@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use weir_benches::measure::{cpu_seconds, memory_mib};
+use weir_benches::peer::{Cost, Peer};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_until_within;
 use weir_proto::pb::client::v1::{JobDetail, JobState, JobSummary};
@@ -53,28 +54,43 @@ pub(crate) struct Measured {
     pub(crate) store_peak_mib: f64,
 }
 
+impl Setting {
+    /// The script of a query, which writes to `output` and looks things up in `side_input`, if it does.
+    fn script(&self, query: &str, output: String, side_input: String) -> Result<String> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
+        let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
+        let Self { events, rate, parallelism, push_down, .. } = *self;
+        let variables =
+            Variables { events, rate, base_time_ms: BASE_TIME_MS, parallelism, push_down, output, side_input };
+        let options = self.options.iter().map(|option| {
+            let (key, value) = option.split_once('=').with_context(|| format!("{option} is not KEY=VALUE"))?;
+            Ok(format!("SET '{key}' = '{value}';\n"))
+        });
+        let options = options.collect::<Result<String>>()?;
+        Ok(variables.fill(&format!("{TABLES}{options}{text}")))
+    }
+}
+
+/// Runs a query in another engine, which has the generator of the public suite.
+pub(crate) fn run_in(peer: &Peer, query: &str, setting: &Setting) -> Result<Cost> {
+    let directory = tempfile::tempdir()?;
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    std::fs::write(path("side_input.csv"), side_input())?;
+    let script = setting.script(query, path("out"), path("side_input.csv"))?;
+    // That generator does not know the options that follow, and changes its rate unless it is told the next one.
+    let (before, own) = script.split_once("'base-time'").context("the tables have no base-time")?;
+    let (_, behind) = own.split_once(");").context("the options of the tables do not end")?;
+    std::fs::write(path("query.sql"), format!("{before}'next-event.rate' = '{}');{behind}", setting.rate))?;
+    peer.run(Path::new(&path("query.sql")))
+}
+
 /// Runs a query on a fresh cluster of the programs in a directory, whose processes speak `tls` or not.
 pub(crate) async fn run(query: &str, setting: &Setting, binaries: &Path, tls: bool) -> Result<Outcome> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
-    let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
     let slots = setting.parallelism.div_ceil(setting.task_managers);
     let start = if tls { Cluster::start_secured } else { Cluster::start_from };
     let cluster = start(binaries, setting.task_managers, slots, &[]);
-    let variables = Variables {
-        events: setting.events,
-        rate: setting.rate,
-        base_time_ms: BASE_TIME_MS,
-        parallelism: setting.parallelism,
-        push_down: setting.push_down,
-        output: cluster.path("out"),
-        side_input: cluster.write("side_input.csv", &side_input()),
-    };
-    let options = setting.options.iter().map(|option| {
-        let (key, value) = option.split_once('=').with_context(|| format!("{option} is not KEY=VALUE"))?;
-        Ok(format!("SET '{key}' = '{value}';\n"))
-    });
-    let options = options.collect::<Result<String>>()?;
-    let path = cluster.write("query.sql", &variables.fill(&format!("{TABLES}{options}{text}")));
+    let script = setting.script(query, cluster.path("out"), cluster.write("side_input.csv", &side_input()))?;
+    let path = cluster.write("query.sql", &script);
     let task_managers: Vec<u32> =
         (1..=setting.task_managers).map(|number| cluster.pid(&format!("tm-{number}"))).collect();
     let jobmanager = cluster.pid("jobmanager");
