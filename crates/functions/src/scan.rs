@@ -1,5 +1,7 @@
 //! Searches in texts of a few dozen bytes, sixteen at a time. They are inlined: `memchr` is faster on long texts, but takes longer to begin.
 
+use std::ops::Range;
+
 use wide::u8x16;
 
 const WIDTH: usize = 16;
@@ -68,6 +70,35 @@ pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {
     })
 }
 
+/// Where the part of this number is, from 0, among those that a byte cuts the first `len` of these bytes into. It is fast where
+/// others follow them.
+#[inline(always)]
+pub fn part(bytes: &[u8], len: usize, separator: u8, index: usize) -> Option<Range<usize>> {
+    if let Some(first) = bytes.first_chunk::<WINDOW>() {
+        // The end of the text ends a part, too.
+        let end = if len < WINDOW { 1_u64 << len } else { 0 };
+        let (mut ends, mut before) = (window(first, 0, [separator]) & end.wrapping_sub(1) | end, None);
+        for _ in 0..index.min(WINDOW) {
+            (ends, before) = (ends & ends.wrapping_sub(1), Some(ends));
+        }
+        if ends != 0 {
+            let start = before.map_or(0, |before: u64| before.trailing_zeros() as usize + 1);
+            return Some(start..ends.trailing_zeros() as usize);
+        }
+        if len < WINDOW {
+            return None;
+        }
+    }
+    any_part(&bytes[..len], separator, index)
+}
+
+/// The same, wherever in a text it is.
+fn any_part(text: &[u8], separator: u8, index: usize) -> Option<Range<usize>> {
+    let mut places = places(text, separator);
+    let start = (0..index).try_fold(0, |_, _| Some(places.next()? + 1))?;
+    Some(start..places.next().unwrap_or(text.len()))
+}
+
 /// The integer of few digits that a text begins with, and its length. A digit may follow it.
 #[inline(always)]
 pub fn integer(text: &[u8]) -> Option<(i64, usize)> {
@@ -111,6 +142,12 @@ mod tests {
         fn every_place_is_found(text in "[a-c/é]{0,200}") {
             let plain: Vec<usize> = text.match_indices('/').map(|(place, _)| place).collect();
             prop_assert_eq!(places(text.as_bytes(), b'/').collect::<Vec<_>>(), plain);
+        }
+
+        #[test]
+        fn parts_end_with_their_text(text in "[a/]{0,140}|[a-z/]{0,140}", behind in "[a/]{0,70}", index in 0_usize..80) {
+            let found = part(format!("{text}{behind}").as_bytes(), text.len(), b'/', index);
+            prop_assert_eq!(found.map(|found| &text[found]), text.split('/').nth(index));
         }
 
         #[test]

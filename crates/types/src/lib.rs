@@ -7,6 +7,7 @@ pub mod backoff;
 pub mod changelog;
 pub mod connector;
 pub mod control;
+pub mod copy;
 pub mod declared;
 pub mod deployment;
 pub mod error;

@@ -228,9 +228,7 @@ impl Generator {
                 let size = (self.item_name(event).len() + self.description(event).len()) as u64 + 6 * 8;
                 self.letters(draw, extra_length(draw, size, AUCTION_BYTES), out);
             }),
-            Field::Channel => texts(kind, runs, nulls, 12, |event, out| {
-                out.extend_from_slice(pools.channels.get(self.channel(event)))
-            }),
+            Field::Channel => texts(kind, runs, nulls, 12, |event, out| pools.channels.write(self.channel(event), out)),
             Field::Url => {
                 texts(kind, runs, nulls, 72, |event, out| out.extend_from_slice(pools.urls.get(self.channel(event))))
             }

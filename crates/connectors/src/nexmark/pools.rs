@@ -3,6 +3,8 @@
 
 use std::sync::LazyLock;
 
+use weir_types::copy::append;
+
 use crate::random::Draws;
 
 /// Cut positions in [`Pools::letters`] and [`Pools::words`].
@@ -54,6 +56,13 @@ impl Pool {
         let index = index as usize;
         let start = if index == 0 { 0 } else { self.ends[index - 1] as usize };
         &self.bytes[start..self.ends[index] as usize]
+    }
+
+    /// Appends one of them.
+    #[inline(always)]
+    pub(super) fn write(&self, index: u64, out: &mut Vec<u8>) {
+        let (end, len) = (self.ends[index as usize] as usize, self.get(index).len());
+        append(out, &self.bytes[end - len..], len);
     }
 }
 

@@ -20,6 +20,7 @@ mod printf;
 pub(crate) mod random;
 pub(crate) mod regular;
 pub(crate) mod seeded;
+mod split;
 mod steps;
 mod temporal;
 mod text;

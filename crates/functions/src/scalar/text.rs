@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Int32Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
+use super::split::{split_index, split_index_by_code};
 use super::write::{flags, numbers, parts, texts};
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Numbers, Param, Returns, Signature, Text};
 
@@ -379,46 +380,6 @@ fn overlay(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         }
         Some(())
     })
-}
-
-fn split_index(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, separator, index) = (arguments.text(0)?, arguments.text(1)?, arguments.numbers::<Int32Type>(2)?);
-    parts(arguments, |row| part(text.get(row)?, separator.get(row)?, usize::try_from(index.get(row)?).ok()?))
-}
-
-/// The separator is the character of a code from 1 to 255.
-fn split_index_by_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, code, index) =
-        (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?, arguments.numbers::<Int32Type>(2)?);
-    parts(arguments, |row| {
-        let separator = char::from(u8::try_from(code.get(row)?).ok().filter(|code| *code > 0)?);
-        part(text.get(row)?, separator.encode_utf8(&mut [0; 4]), usize::try_from(index.get(row)?).ok()?)
-    })
-}
-
-/// What stands between two separators, counted from 0. An empty text has no parts; an empty separator stands for any blank.
-#[inline]
-fn part<'t>(text: &'t str, separator: &str, index: usize) -> Option<&'t str> {
-    match separator.as_bytes() {
-        _ if text.is_empty() => None,
-        [] => text.split(is_java_whitespace).nth(index),
-        [byte] => {
-            let mut places = crate::scan::places(text.as_bytes(), *byte);
-            let start = (0..index).try_fold(0, |_, _| Some(places.next()? + 1))?;
-            // One byte alone is ASCII, so that a text can be cut beside it.
-            text.get(start..places.next().unwrap_or(text.len()))
-        }
-        _ => text.split(separator).nth(index),
-    }
-}
-
-/// Java's `Character.isWhitespace`: without blanks that forbid a line break, but with the separators of ASCII.
-fn is_java_whitespace(character: char) -> bool {
-    match character {
-        '\u{1c}'..='\u{1f}' => true,
-        '\u{85}' | '\u{a0}' | '\u{2007}' | '\u{202f}' => false,
-        other => other.is_whitespace(),
-    }
 }
 
 fn chr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
