@@ -242,9 +242,10 @@ pub fn fields_of(rows: &StructArray) -> Result<Vec<ArrayRef>> {
 /// A row's field with the row's own nulls.
 fn masked(field: &ArrayRef, nulls: Option<&NullBuffer>) -> Result<ArrayRef> {
     let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) else { return Ok(Arc::clone(field)) };
-    let nulls = NullBuffer::union(field.nulls(), Some(nulls));
-    let data = field.to_data().into_builder().nulls(nulls).build()?;
-    Ok(arrow::array::make_array(data))
+    if field.logical_nulls().is_some_and(|own| own.contains(nulls)) {
+        return Ok(Arc::clone(field));
+    }
+    Ok(arrow::compute::nullif(field, &arrow::array::BooleanArray::new(!nulls.inner(), None))?)
 }
 
 #[cfg(test)]

@@ -1,15 +1,19 @@
 //! What several expressions of a calc have in common, so that it is computed once per batch.
 //!
-//! A script says `LOWER(channel)` in its filter and four times in a CASE. Invariant: nothing is computed for a row that would
-//! not be computed for it otherwise; what stands behind an AND or within a branch of a CASE is shared only where it also
-//! stands before one.
+//! A script says `LOWER(channel)` in its filter and four times in a CASE. Invariant: nothing that can fail is computed for a row that
+//! it would not be computed for otherwise. What stands behind an AND or within a branch of a CASE is shared only where it also
+//! stands before one, with two exceptions:
+//!
+//! - A field of a ROW is taken out wherever it stands, as that costs nothing: a CASE copies the rows of each branch, and would copy
+//!   all other fields with them.
+//! - Behind an OR all rows are computed anyway, unless nearly all have passed. A function that cannot fail is shared from there.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::logical_expr::Operator;
-use datafusion::physical_expr::expressions::{BinaryExpr, CaseExpr, Column, LikeExpr};
+use datafusion::physical_expr::expressions::{BinaryExpr, CaseExpr, Column, LikeExpr, Literal};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
 
@@ -23,6 +27,15 @@ struct Uses {
     always: usize,
 }
 
+/// For which rows a part of an expression is computed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Few,
+    /// Behind an OR.
+    Most,
+    All,
+}
+
 /// Takes out what `first` computes for every row and needs again, or `rest` does: the result is to be computed before them,
 /// as columns from number `width` on.
 pub(crate) fn share<'e>(
@@ -31,9 +44,9 @@ pub(crate) fn share<'e>(
     width: usize,
 ) -> datafusion::common::Result<Vec<Expr>> {
     let mut uses = HashMap::new();
-    first.iter().for_each(|expr| count(expr, true, &mut uses));
-    rest.iter().for_each(|expr| count(expr, false, &mut uses));
-    uses.retain(|_, uses| uses.all > 1 && uses.always > 0);
+    first.iter().for_each(|expr| count(expr, Reach::All, &mut uses));
+    rest.iter().for_each(|expr| count(expr, Reach::Few, &mut uses));
+    uses.retain(|expr, uses| if is_field(expr) { uses.all > uses.always } else { uses.all > 1 && uses.always > 0 });
     if uses.is_empty() {
         return Ok(Vec::new());
     }
@@ -56,37 +69,54 @@ pub(crate) fn share<'e>(
     Ok(shared)
 }
 
-fn count(expr: &Expr, always: bool, uses: &mut HashMap<Expr, Uses>) {
-    if is_costly(expr) && !is_volatile(expr) {
+fn count(expr: &Expr, reach: Reach, uses: &mut HashMap<Expr, Uses>) {
+    if is_field(expr) || (is_costly(expr) && !is_volatile(expr)) {
         let uses = uses.entry(Arc::clone(expr)).or_default();
         uses.all += 1;
-        uses.always += usize::from(always);
+        uses.always += usize::from(reach == Reach::All || (reach == Reach::Most && is_harmless(expr)));
     }
     if let Some(case) = expr.downcast_ref::<CaseExpr>() {
         // The operand and the first condition are looked at for every row.
-        let mut first = always;
+        let mut first = reach;
         if let Some(operand) = case.expr() {
-            count(operand, always, uses);
+            count(operand, reach, uses);
         }
         for (when, then) in case.when_then_expr() {
             count(when, first, uses);
-            count(then, false, uses);
-            first = false;
+            count(then, Reach::Few, uses);
+            first = Reach::Few;
         }
         if let Some(otherwise) = case.else_expr() {
-            count(otherwise, false, uses);
+            count(otherwise, Reach::Few, uses);
         }
         return;
     }
-    let decides = |expr: &Expr| {
-        expr.downcast_ref::<BinaryExpr>().is_some_and(|binary| matches!(binary.op(), Operator::And | Operator::Or))
-            || expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| call.name() == "coalesce")
+    let behind_first = match expr.downcast_ref::<BinaryExpr>().map(BinaryExpr::op) {
+        Some(Operator::And) => Reach::Few,
+        Some(Operator::Or) => Reach::Most,
+        _ if expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| call.name() == "coalesce") => Reach::Few,
+        _ => Reach::All,
     };
-    let mut always = always;
+    let mut reach = reach;
     for child in expr.children() {
-        count(child, always, uses);
-        always &= !decides(expr);
+        count(child, reach, uses);
+        reach = reach.min(behind_first);
     }
+}
+
+/// Whether it is a function of columns and constants that cannot fail.
+fn is_harmless(expr: &Expr) -> bool {
+    let Some(call) = expr.downcast_ref::<ScalarFunctionExpr>() else { return false };
+    let constants: Vec<_> = call.args().iter().map(|arg| arg.downcast_ref::<Literal>().map(Literal::value)).collect();
+    let is_plain = |arg: &Expr| arg.downcast_ref::<Column>().is_some() || arg.downcast_ref::<Literal>().is_some();
+    call.args().iter().all(is_plain)
+        && weir_functions::registry().lookup(call.name()).is_some_and(|function| !function.can_fail(&constants))
+}
+
+/// Whether it is a field of a column, or of such a field.
+fn is_field(expr: &Expr) -> bool {
+    let call = expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.name() == "$field");
+    call.and_then(|call| call.args().first()).is_some_and(|row| row.downcast_ref::<Column>().is_some() || is_field(row))
 }
 
 /// Whether computing it again costs more than passing on a column.
@@ -105,7 +135,10 @@ fn is_costly(expr: &Expr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use arrow_schema::{DataType, Field, Schema};
+    use datafusion::logical_expr::{Expr as Logical, ident, lit as literal, when};
     use datafusion::physical_expr::expressions::{binary, case, col, lit};
+    use weir_functions::{decode_expr, encode_expr};
 
     use super::*;
     use crate::fixtures::schema;
@@ -136,6 +169,34 @@ mod tests {
         assert_eq!(shared, ["100 / key@0"]);
         assert_eq!(exprs[0], "$shared0@2 != 5");
         assert_eq!(exprs[1], "CASE WHEN $shared0@2 = 1 THEN 1 WHEN $shared0@2 = 2 THEN 2 END");
+    }
+
+    /// What is shared of expressions over a text `s` and a ROW `r` of the texts `a` and `b`; the first of them is the filter.
+    fn shared_of(exprs: &[Logical]) -> Vec<String> {
+        let text = |name: &str| Field::new(name, DataType::Utf8, true);
+        let input = Arc::new(Schema::new(vec![text("s"), Field::new_struct("r", vec![text("a"), text("b")], true)]));
+        let decoded = |expr| decode_expr(&encode_expr(expr, String::new()).unwrap(), &input).unwrap();
+        shared(exprs.iter().map(decoded).collect()).0
+    }
+
+    fn call(name: &str, arguments: Vec<Logical>) -> Logical {
+        weir_functions::registry().function(name).unwrap().call(arguments)
+    }
+
+    #[test]
+    fn fields_are_taken_out_of_their_row_before_a_case_copies_it() {
+        let field = |name: &str| call("$field", vec![ident("r"), literal(name)]);
+        let chosen = when(field("a").is_null(), field("b")).otherwise(ident("s")).unwrap();
+        assert_eq!(shared_of(&[chosen]), ["$field(r@1, b)"]);
+    }
+
+    #[test]
+    fn behind_an_or_only_what_cannot_fail_is_computed_for_all_rows() {
+        let (lower, repeated) = (call("lower", vec![ident("s")]), call("repeat", vec![ident("s"), literal(9)]));
+        let (known, is_x) = (ident("r").is_null(), |text: &Logical| text.clone().eq(literal("x")));
+        assert_eq!(shared_of(&[known.clone().or(is_x(&lower)), lower.clone()]), ["lower(s@0)"]);
+        assert_eq!(shared_of(&[known.clone().and(is_x(&lower)), lower]), [""; 0]);
+        assert_eq!(shared_of(&[known.or(is_x(&repeated)), repeated]), [""; 0]);
     }
 
     #[test]
