@@ -33,21 +33,24 @@ impl Place {
     }
 }
 
-/// Whether a value is to be put behind those that a chunk has.
-pub(crate) fn has_room(chunk: &Page<u8>, value: &[u8]) -> bool {
-    chunk.values().len() + value.len() <= CHUNK_BYTES
+/// Whether a value of this length is to be put behind those that a chunk has.
+#[inline]
+pub(crate) fn has_room(chunk: &Page<u8>, len: usize) -> bool {
+    chunk.values().len() + len <= CHUNK_BYTES
 }
 
-/// Puts a value at the end of a chunk, and answers where it begins. If a snapshot holds the chunk, it is copied: else one would
-/// be left behind half empty with every snapshot.
-pub(crate) fn extend(chunk: &mut Page<u8>, value: &[u8]) -> usize {
+/// Has `write` append a value of this length to a chunk, and answers where it begins. If a snapshot holds the chunk, it is copied: else
+/// one would be left behind half empty with every snapshot.
+#[inline]
+pub(crate) fn extend(chunk: &mut Page<u8>, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> usize {
     let bytes = chunk.own();
     let start = bytes.len();
-    if bytes.capacity() - start < value.len() {
+    if bytes.capacity() - start < len {
         // Twice as long, but no longer than a chunk becomes.
-        bytes.reserve_exact(value.len().max(start.min(CHUNK_BYTES.saturating_sub(start))));
+        bytes.reserve_exact(len.max(start.min(CHUNK_BYTES.saturating_sub(start))));
     }
-    bytes.extend_from_slice(value);
+    write(bytes);
+    debug_assert_eq!(bytes.len(), start + len);
     start
 }
 
@@ -87,8 +90,13 @@ impl Arena {
     }
 
     pub(crate) fn push(&mut self, value: &[u8]) -> Result<()> {
-        let place = self.append(value)?;
-        self.live += value.len();
+        self.push_with(value.len(), |chunk| chunk.extend_from_slice(value))
+    }
+
+    /// Adds a slot for a value of this length, which `write` appends to what it is given.
+    pub(crate) fn push_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
+        let place = self.append_with(len, write)?;
+        self.live += len;
         self.places.push(place);
         Ok(())
     }
@@ -135,14 +143,18 @@ impl Arena {
     }
 
     fn append(&mut self, value: &[u8]) -> Result<Place> {
-        if value.is_empty() {
+        self.append_with(value.len(), |chunk| chunk.extend_from_slice(value))
+    }
+
+    fn append_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<Place> {
+        if len == 0 {
             return Ok(Place::default());
         }
-        let fits = self.chunks.get(self.open).is_some_and(|chunk| has_room(chunk, value));
+        let fits = self.chunks.get(self.open).is_some_and(|chunk| has_room(chunk, len));
         if !fits {
             self.open = self.vacant.pop().unwrap_or(self.chunks.len());
             // There may be very many small arenas: the first chunk grows as needed. Later ones are filled anyway.
-            let capacity = if self.chunks.is_empty() { 0 } else { value.len().max(CHUNK_BYTES) };
+            let capacity = if self.chunks.is_empty() { 0 } else { len.max(CHUNK_BYTES) };
             let chunk = Page::with_capacity(capacity);
             match self.chunks.get_mut(self.open) {
                 Some(vacant) => *vacant = chunk,
@@ -155,8 +167,8 @@ impl Arena {
         let too_many = |_| Error::new(Code::Unsupported, "a column of state is larger than 256 TiB");
         let chunk = u32::try_from(self.open).map_err(too_many)?;
         // What is longer than a chunk begins one, so that its offset is small too.
-        let offset = extend(&mut self.chunks[self.open], value) as u16;
-        Ok(Place { chunk, offset, len: value.len().min(CHUNK_BYTES) as u16 })
+        let offset = extend(&mut self.chunks[self.open], len, write) as u16;
+        Ok(Place { chunk, offset, len: len.min(CHUNK_BYTES) as u16 })
     }
 
     /// Gives up a chunk that no slot points into.

@@ -179,14 +179,20 @@ impl<T: Cell> Pages<T> {
     }
 
     /// Adds a slot.
+    #[inline]
     pub fn push(&mut self, value: T) {
         if self.len & PAGE_MASK == 0 {
-            // The first page grows as needed: there may be very many small tables. Later ones are filled anyway.
-            let capacity = if self.len == 0 { 0 } else { PAGE_SLOTS };
-            self.pages.push(Page::with_capacity(capacity));
+            self.add_page();
         }
         self.pages[self.len >> PAGE_BITS].own().push(value);
         self.len += 1;
+    }
+
+    #[cold]
+    fn add_page(&mut self) {
+        // The first page grows as needed: there may be very many small tables. Later ones are filled anyway.
+        let capacity = if self.len == 0 { 0 } else { PAGE_SLOTS };
+        self.pages.push(Page::with_capacity(capacity));
     }
 
     /// Adds slots up to `len`, all with the same value.

@@ -190,6 +190,26 @@ impl Values {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row))
     }
 
+    /// The bytes from those of a row on, and how many are its own; none for a null, and in a column of another form.
+    #[inline(always)]
+    pub(crate) fn string(&self, row: usize) -> Option<(&[u8], usize)> {
+        match &self.data {
+            _ if self.is_null(row) => None,
+            Data::Bytes(BytesArray::Utf8(array)) => {
+                let (end, start) = (array.value_offsets()[row + 1] as usize, array.value_offsets()[row] as usize);
+                Some((array.value_data().get(start..).unwrap_or_default(), end - start))
+            }
+            _ => self.string_of_any(row),
+        }
+    }
+
+    #[inline(never)]
+    fn string_of_any(&self, row: usize) -> Option<(&[u8], usize)> {
+        let Data::Bytes(bytes) = &self.data else { return None };
+        let value = bytes.value(row);
+        Some((value, value.len()))
+    }
+
     /// The values of some rows, in their order; shares nothing with the original. Strings may be longer than 2 GiB together.
     ///
     /// # Errors

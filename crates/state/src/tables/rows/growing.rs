@@ -55,14 +55,15 @@ impl Growing {
         end.map_or_else(|| self.get(slot).len(), |end| usize::from(end - start))
     }
 
-    pub(super) fn push(&mut self, row: &[u8]) -> Result<()> {
-        if !self.chunks.last().is_some_and(|chunk| has_room(chunk, row)) {
+    /// Adds a row of this length, which `write` appends to what it is given.
+    pub(super) fn push(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<()> {
+        if !self.chunks.last().is_some_and(|chunk| has_room(chunk, len)) {
             // What is left of the last chunk stays empty.
             self.bytes += self.chunks.last().map_or(0, |full| CHUNK_BYTES.saturating_sub(full.values().len()));
             let too_many = |_| Error::new(Code::Unsupported, "a state table holds 2³² rows already");
             self.firsts.push(u32::try_from(self.offsets.len()).map_err(too_many)?);
             // As in an arena: there may be very many small tables.
-            let capacity = if self.chunks.is_empty() { 0 } else { row.len().max(CHUNK_BYTES) };
+            let capacity = if self.chunks.is_empty() { 0 } else { len.max(CHUNK_BYTES) };
             self.chunks.push(Page::with_capacity(capacity));
         }
         if self.offsets.len().is_multiple_of(GROUP) {
@@ -70,8 +71,8 @@ impl Growing {
         }
         if let Some(chunk) = self.chunks.last_mut() {
             // What is longer than a chunk begins one.
-            self.offsets.push(extend(chunk, row) as u16);
-            self.bytes += row.len();
+            self.offsets.push(extend(chunk, len, write) as u16);
+            self.bytes += len;
         }
         Ok(())
     }
@@ -121,7 +122,7 @@ mod tests {
     fn chunks_are_filled_however_often_snapshots_are_taken() {
         let (mut rows, mut snapshots) = (Growing::default(), Vec::new());
         for i in 0..200u32 {
-            rows.push(&[i as u8; 5000]).unwrap();
+            rows.push(5000, |chunk| chunk.extend([i as u8; 5000])).unwrap();
             snapshots.push(rows.freeze(&crate::tables::memory::uncounted()));
         }
         let chunks = 200_usize.div_ceil(CHUNK_BYTES / 5000);
@@ -138,7 +139,7 @@ mod tests {
             if i % 700 == 0 {
                 snapshots.push((i, rows.freeze(&crate::tables::memory::uncounted())));
             }
-            rows.push(&row(i)).unwrap();
+            rows.push(row(i).len(), |chunk| chunk.extend(row(i))).unwrap();
         }
         assert!((0..3000).all(|i| rows.get(i).starts_with(&row(i)) && rows.len_of(i) == row(i).len()));
         assert_eq!((rows.slots(), snapshots.len()), (3000, 5));

@@ -10,6 +10,7 @@ mod table;
 
 use std::sync::Arc;
 
+use weir_types::copy::append;
 use weir_types::{Error, Result};
 
 use crate::tables::arena::{Arena, FrozenArena};
@@ -26,6 +27,8 @@ pub use table::RowTable;
 pub struct PackedRows {
     layout: Arc<Layout>,
     rows: Bytes,
+    /// Room for the row that is being packed: for what stands before its strings, and for all of it.
+    head: Vec<u8>,
     packed: Vec<u8>,
     /// Bytes of the widest row that there ever was.
     widest: usize,
@@ -82,6 +85,7 @@ impl PackedRows {
         Self {
             layout: Arc::new(Layout::new(forms)),
             rows: Bytes::Changing(Arena::default()),
+            head: Vec::new(),
             packed: Vec::new(),
             widest: 0,
         }
@@ -105,15 +109,24 @@ impl PackedRows {
         if self.rows.slots() == 0 {
             self.layout = Arc::new(Layout::clone(&self.layout).near(values, row));
         }
-        self.packed.clear();
-        self.layout.pack(values, row, &mut self.packed);
-        self.widest = self.widest.max(self.packed.len());
-        let fresh = slot as usize == self.rows.slots();
+        let (layout, fresh) = (&self.layout, slot as usize == self.rows.slots());
+        self.head.resize(layout.head_room(), 0);
+        let (head, strings) = layout.pack_head(values, row, &mut self.head);
+        // Straight to where the row stays: its strings are most of it.
+        let write = |into: &mut Vec<u8>| {
+            append(into, &self.head, head);
+            layout.pack_strings(values, row, into);
+        };
+        self.widest = self.widest.max(head + strings);
         match &mut self.rows {
-            Bytes::Growing(rows) if fresh => rows.push(&self.packed),
+            Bytes::Growing(rows) if fresh => rows.push(head + strings, write),
             Bytes::Growing(_) => Err(stays()),
-            Bytes::Changing(rows) if fresh => rows.push(&self.packed),
-            Bytes::Changing(rows) => rows.overwrite(slot, &self.packed),
+            Bytes::Changing(rows) if fresh => rows.push_with(head + strings, write),
+            Bytes::Changing(rows) => {
+                self.packed.clear();
+                write(&mut self.packed);
+                rows.overwrite(slot, &self.packed)
+            }
         }
     }
 

@@ -3,9 +3,11 @@
 //! A row consists of numbers and strings. It begins with the width of each number in bytes, four bits each; the numbers follow,
 //! in as few bytes as hold them, and then the strings. A word is one number, zigzag encoded
 //! (<https://protobuf.dev/programming-guides/encoding/#signed-ints>); a decimal is two, the lower half first; of a string the
-//! number tells where it ends. A null is a number of no width, so that zero takes a byte.
+//! number tells where it ends, and those numbers come last. A null is a number of no width, so that zero takes a byte.
 //!
 //! Instants are large and close to each other: where the first row of a table has a large word, all rows have their distance from it.
+
+use weir_types::copy::append;
 
 use crate::tables::values::{Data, Form, Values};
 
@@ -26,6 +28,9 @@ const LARGE: u64 = 1 << 32;
 #[derive(Clone, Debug)]
 pub struct Layout {
     columns: Vec<Column>,
+    /// Which of them have strings, and which have not.
+    strings: Vec<usize>,
+    others: Vec<usize>,
     /// How many numbers there are.
     numbers: usize,
     /// Where they begin, behind their widths.
@@ -34,7 +39,6 @@ pub struct Layout {
 
 #[derive(Clone, Copy, Debug)]
 struct Column {
-    form: Form,
     /// Its number, or the first of them.
     number: usize,
     /// What its words are told from.
@@ -44,15 +48,14 @@ struct Column {
 impl Layout {
     /// For columns of these forms.
     pub fn new(forms: &[Form]) -> Self {
-        let mut numbers = 0;
-        let columns = forms.iter().map(|&form| {
-            let column = Column { form, number: numbers, base: 0 };
-            numbers += if form == Form::Wide { 2 } else { 1 };
-            column
-        });
-        let columns = columns.collect();
+        let (strings, others): (Vec<usize>, Vec<usize>) = (0..forms.len()).partition(|&at| forms[at] == Form::Bytes);
+        let (mut columns, mut numbers) = (vec![Column { number: 0, base: 0 }; forms.len()], 0);
+        for &at in others.iter().chain(&strings) {
+            columns[at].number = numbers;
+            numbers += if forms[at] == Form::Wide { 2 } else { 1 };
+        }
         // A row without columns has a byte too: empty is what is no row.
-        Self { columns, numbers, start: (numbers * WIDTH_BITS).div_ceil(8).max(1) }
+        Self { columns, strings, others, numbers, start: (numbers * WIDTH_BITS).div_ceil(8).max(1) }
     }
 
     /// The same for rows that are like this one.
@@ -72,41 +75,73 @@ impl Layout {
     /// Appends a row, of which `values` are the columns.
     pub fn pack(&self, values: &[Values], row: usize, into: &mut Vec<u8>) {
         let start = into.len();
+        into.resize(start + self.head_room(), 0);
+        let (head, _) = self.pack_head(values, row, &mut into[start..]);
+        into.truncate(start + head);
+        self.pack_strings(values, row, into);
+    }
+
+    /// Bytes that [`Layout::pack_head`] may write to.
+    pub(super) fn head_room(&self) -> usize {
+        self.start + self.numbers * size_of::<u64>()
+    }
+
+    /// Writes what stands before the strings of a row. Answers how long that is, and how long they are.
+    #[inline]
+    pub(super) fn pack_head(&self, values: &[Values], row: usize, room: &mut [u8]) -> (usize, usize) {
+        room[0] = 0;
+        let mut head = Head { room, at: self.start, number: 0, pair: 0 };
+        for &at in &self.others {
+            let (values, is_there) = (&values[at], !values[at].is_null(row));
+            if let Data::Words(words) = &values.data {
+                head.put(zigzag(words[row].wrapping_sub(self.columns[at].base)), is_there);
+            } else if let Data::Floats(floats) = &values.data {
+                head.put(floats[row].to_bits(), is_there);
+            } else if let Data::Wides(wides) = &values.data {
+                let wide = zigzag_wide(wides[row]);
+                head.put(wide as u64, is_there);
+                head.put((wide >> u64::BITS) as u64, is_there && wide >> u64::BITS != 0);
+            }
+        }
+        let mut end = 0;
+        for &at in &self.strings {
+            let string = values[at].string(row);
+            end += string.map_or(0, |(_, len)| len);
+            head.put(end as u64, string.is_some());
+        }
+        (head.at, end)
+    }
+
+    /// Appends the strings of a row.
+    #[inline]
+    pub(super) fn pack_strings(&self, values: &[Values], row: usize, into: &mut Vec<u8>) {
+        for &at in &self.strings {
+            if let Some((bytes, len)) = values[at].string(row) {
+                append(into, bytes, len);
+            }
+        }
+    }
+}
+
+/// The widths and numbers of a row while they are written.
+struct Head<'a> {
+    room: &'a mut [u8],
+    /// Where the next number begins, and which it is.
+    at: usize,
+    number: usize,
+    /// The last two widths, the later one above.
+    pair: usize,
+}
+
+impl Head<'_> {
+    #[inline(always)]
+    fn put(&mut self, value: u64, is_there: bool) {
+        let width = if is_there { (value | 1).ilog2() as usize / 8 + 1 } else { 0 };
+        self.pair = self.pair >> WIDTH_BITS | width << WIDTH_BITS;
+        self.room[self.number / 2] = if self.number.is_multiple_of(2) { width } else { self.pair } as u8;
         // All bytes of a number are written, as that takes one instruction; the next one overwrites those that it does not need.
-        into.resize(start + self.start + self.numbers * size_of::<u64>(), 0);
-        let (head, mut at, mut end) = (&mut into[start..], self.start, 0);
-        for (column, values) in self.columns.iter().zip(values) {
-            if values.is_null(row) {
-                continue;
-            }
-            let mut put = |number: usize, value: u64, least: usize| {
-                let width = (u64::BITS - value.leading_zeros()).div_ceil(8).max(least as u32) as usize;
-                head[number / 2] |= (width << (number % 2 * WIDTH_BITS)) as u8;
-                head[at..at + size_of::<u64>()].copy_from_slice(&value.to_le_bytes());
-                at += width;
-            };
-            match &values.data {
-                Data::Words(words) => put(column.number, zigzag(words[row].wrapping_sub(column.base)), 1),
-                Data::Floats(floats) => put(column.number, floats[row].to_bits(), 1),
-                Data::Wides(wides) => {
-                    let wide = zigzag_wide(wides[row]);
-                    put(column.number, wide as u64, 1);
-                    put(column.number + 1, (wide >> u64::BITS) as u64, 0);
-                }
-                Data::Bytes(bytes) => {
-                    end += bytes.value(row).len();
-                    put(column.number, end as u64, 1);
-                }
-            }
-        }
-        into.truncate(start + at);
-        for values in values {
-            if let Data::Bytes(bytes) = &values.data
-                && !values.is_null(row)
-            {
-                into.extend_from_slice(bytes.value(row));
-            }
-        }
+        self.room[self.at..self.at + size_of::<u64>()].copy_from_slice(&value.to_le_bytes());
+        (self.at, self.number) = (self.at + width, self.number + 1);
     }
 }
 
@@ -133,11 +168,21 @@ impl<'a> PackedRow<'a> {
     #[inline(always)]
     fn number(&self, number: usize) -> Option<u64> {
         let (at, width) = self.find(number);
-        (width > 0).then(|| load(self.bytes, at) & (u64::MAX >> (u64::BITS as usize - 8 * width)))
+        (width > 0).then(|| self.read(at, width))
+    }
+
+    #[inline(always)]
+    fn read(&self, at: usize, width: usize) -> u64 {
+        load(self.bytes, at) & (u64::MAX >> (u64::BITS as usize - 8 * width))
+    }
+
+    #[inline(always)]
+    fn width(&self, number: usize) -> usize {
+        usize::from(self.bytes[number / 2] >> (number % 2 * WIDTH_BITS) & 0xf)
     }
 
     /// Where the strings begin.
-    #[inline]
+    #[inline(always)]
     fn strings(&self) -> usize {
         match self.layout.numbers.checked_sub(1) {
             Some(last) => {
@@ -148,14 +193,14 @@ impl<'a> PackedRow<'a> {
         }
     }
 
-    /// Where the last string of the first columns ends, from where the strings begin.
+    /// Where the last string ends whose number is before this one, which begins `at` a place; from where the strings begin.
     #[inline(always)]
-    fn end(&self, columns: usize) -> usize {
-        for column in self.layout.columns[..columns].iter().rev() {
-            if column.form == Form::Bytes
-                && let Some(end) = self.number(column.number)
-            {
-                return end as usize;
+    fn end_before(&self, mut number: usize, at: usize) -> usize {
+        while number > self.layout.numbers - self.layout.strings.len() {
+            number -= 1;
+            let width = self.width(number);
+            if width > 0 {
+                return self.read(at - width, width) as usize;
             }
         }
         0
@@ -174,14 +219,13 @@ impl<'a> PackedRow<'a> {
     /// Whether a column is null.
     #[inline]
     pub fn is_null(&self, column: usize) -> bool {
-        let number = self.layout.columns[column].number;
-        self.bytes[number / 2] >> (number % 2 * WIDTH_BITS) & 0xf == 0
+        self.width(self.layout.columns[column].number) == 0
     }
 
     /// See [`Form::Word`]; none for a null, as below.
     #[inline]
     pub fn word(&self, column: usize) -> Option<i64> {
-        let Column { number, base, .. } = self.layout.columns[column];
+        let Column { number, base } = self.layout.columns[column];
         let number = self.number(number)?;
         Some(base.wrapping_add((number >> 1) as i64 ^ -((number & 1) as i64)))
     }
@@ -204,13 +248,15 @@ impl<'a> PackedRow<'a> {
     /// See [`Form::Bytes`].
     #[inline]
     pub fn bytes(&self, column: usize) -> Option<&'a [u8]> {
-        let end = self.number(self.layout.columns[column].number)? as usize;
-        Some(&self.bytes[self.strings()..][self.end(column)..end])
+        let number = self.layout.columns[column].number;
+        let (at, width) = self.find(number);
+        (width > 0).then(|| &self.bytes[self.strings()..][self.end_before(number, at)..self.read(at, width) as usize])
     }
 
     /// The bytes of the row, which are equal for rows of equal values.
     pub fn content(&self) -> &'a [u8] {
-        &self.bytes[..self.strings() + self.end(self.layout.columns.len())]
+        let strings = self.strings();
+        &self.bytes[..strings + self.end_before(self.layout.numbers, strings)]
     }
 }
 
@@ -223,13 +269,16 @@ fn zigzag_wide(wide: i128) -> u128 {
 }
 
 /// Eight bytes, or as many as there are, as the lower ones of a word.
-#[inline]
+#[inline(always)]
 fn load(bytes: &[u8], at: usize) -> u64 {
-    let rest = &bytes[at..];
-    match rest.first_chunk() {
+    match bytes.get(at..at + size_of::<u64>()).and_then(<[u8]>::first_chunk) {
         Some(eight) => u64::from_le_bytes(*eight),
-        None => rest.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+        None => load_few(&bytes[at..]),
     }
+}
+
+fn load_few(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte))
 }
 
 /// The sum of the widths in a word.
