@@ -11,6 +11,7 @@ mod fixtures;
 pub mod operator;
 mod operators;
 mod runtime;
+mod select;
 pub mod sink;
 pub mod source;
 pub mod testing;

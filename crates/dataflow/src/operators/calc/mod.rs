@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
-use arrow::compute::{FilterBuilder, concat, prep_null_mask_filter};
+use arrow::compute::{concat, prep_null_mask_filter};
 use arrow::datatypes::UInt8Type;
 use arrow_schema::{Field, Schema, SchemaRef};
 use datafusion::common::ScalarValue;
@@ -32,6 +32,7 @@ use crate::clock::Clock;
 use crate::element::{Batch, Watermark, array_bytes};
 use crate::operator::{Collector, Frozen, Operator, Progress, Settled};
 use crate::operators::portion::WIDE_BYTES;
+use crate::select::Filter;
 use common_subexpressions::share;
 use unsettled::Unsettled;
 
@@ -436,17 +437,13 @@ impl Mask {
         let failed = |error: arrow_schema::ArrowError| {
             Error::internal("could not filter a batch").with_detail(error.to_string())
         };
-        let mut filter = FilterBuilder::new(mask);
-        if rows.num_columns() > 1 {
-            filter = filter.optimize();
-        }
-        let filter = filter.build();
+        let filter = Filter::new(mask, &rows);
         let batch = Batch { rows, ops };
         let ops = match batch.ops_array() {
-            Some(ops) => Some(filter.filter(&ops).map_err(failed)?.as_primitive::<UInt8Type>().values().clone()),
+            Some(ops) => Some(filter.column(&ops).map_err(failed)?.as_primitive::<UInt8Type>().values().clone()),
             None => None,
         };
-        Ok(Batch { rows: filter.filter_record_batch(&batch.rows).map_err(failed)?, ops })
+        Ok(Batch { rows: filter.rows(&batch.rows).map_err(failed)?, ops })
     }
 }
 

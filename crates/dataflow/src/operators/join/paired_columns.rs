@@ -4,7 +4,6 @@ use std::cell::OnceCell;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, new_null_array};
 use arrow::buffer::{BooleanBuffer, NullBuffer, ScalarBuffer};
-use arrow::compute::take;
 use arrow_schema::{ArrowError, DataType};
 use weir_state::keys::{KeyTable, KeyValue};
 use weir_state::rows::PackedRow;
@@ -15,6 +14,7 @@ use super::plan::{InputColumn, JoinPlan};
 use super::side::{NONE, Side};
 use crate::operators::aggregate::result_columns::collect;
 use crate::operators::sorted::Place;
+use crate::select::take;
 
 /// Rows that belong together: one of the input that a batch came from, and one of the other that is kept. [`NONE`] stands
 /// for nulls.
@@ -35,7 +35,41 @@ pub(super) struct Pairs<'a> {
 pub(super) struct Found<'a> {
     /// Row numbers; none: they are those of all rows in order.
     indices: OnceCell<Option<UInt32Array>>,
+    repeated: OnceCell<Option<Repeated>>,
     packed: OnceCell<Vec<Option<PackedRow<'a>>>>,
+}
+
+/// Rows that are kept, where most are the partners of several: each is unpacked once.
+struct Repeated {
+    slots: Vec<u32>,
+    /// By pair: which of them it has.
+    picks: UInt32Array,
+}
+
+impl Repeated {
+    /// Rows that are remembered at once; one that has been pushed out is unpacked again.
+    const REMEMBERED: usize = 2048;
+    /// Fewer pairs are not worth it.
+    const PAIRS_MIN: usize = 64;
+
+    /// None unless that spares half of the work.
+    fn among(all: &[u32]) -> Option<Self> {
+        let (&first, true) = (all.first()?, all.len() >= Self::PAIRS_MIN) else { return None };
+        let mut seen = [(first, 0); Self::REMEMBERED];
+        let (mut slots, mut picks) = (vec![first], Vec::with_capacity(all.len()));
+        for &slot in all {
+            let seen = &mut seen[slot as usize % Self::REMEMBERED];
+            if seen.0 != slot {
+                if 2 * slots.len() >= all.len() {
+                    return None;
+                }
+                *seen = (slot, slots.len() as u32);
+                slots.push(slot);
+            }
+            picks.push(seen.1);
+        }
+        Some(Self { slots, picks: picks.into() })
+    }
 }
 
 impl<'a> Pairs<'a> {
@@ -48,9 +82,15 @@ impl<'a> Pairs<'a> {
                 None => Ok(new_null_array(field.data_type(), self.rows.len())),
             };
         }
-        match self.plan.inputs[input].places[column] {
-            Place::Key(key) => self.of_keys(key, field.data_type()),
-            Place::Value(value) => self.of_kept(found, value, field.data_type()),
+        let repeated = found.repeated.get_or_init(|| Repeated::among(self.slots)).as_ref();
+        let slots = repeated.map_or(self.slots, |repeated| &repeated.slots);
+        let values = match self.plan.inputs[input].places[column] {
+            Place::Key(key) => self.of_keys(slots, key, field.data_type()),
+            Place::Value(value) => self.of_kept((found, slots), value, field.data_type()),
+        }?;
+        match repeated {
+            Some(Repeated { picks, .. }) => take(&values, picks).map_err(|error| failed(&error)),
+            None => Ok(values),
         }
     }
 
@@ -67,16 +107,16 @@ impl<'a> Pairs<'a> {
         });
         match indices {
             None => Ok(ArrayRef::clone(column)),
-            Some(indices) => take(column, indices, None).map_err(|error| failed(&error)),
+            Some(indices) => take(column, indices).map_err(|error| failed(&error)),
         }
     }
 
-    fn of_keys(&self, column: usize, data_type: &DataType) -> Result<ArrayRef> {
+    fn of_keys(&self, slots: &[u32], column: usize, data_type: &DataType) -> Result<ArrayRef> {
         let value = |slot: &u32| match *slot {
             NONE => KeyValue::Null,
             slot => self.keys.key(column, self.side.rows.owner(slot)),
         };
-        let values = self.slots.iter().map(value);
+        let values = slots.iter().map(value);
         match self.plan.inputs[self.kept].key_forms[column] {
             Form::Word | Form::Float => {
                 let word = |value: KeyValue<'a>| if let KeyValue::Word(word) = value { Some(word) } else { None };
@@ -95,11 +135,11 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    fn of_kept(&self, found: &Found<'a>, column: usize, data_type: &DataType) -> Result<ArrayRef> {
+    fn of_kept(&self, (found, slots): (&Found<'a>, &[u32]), column: usize, data_type: &DataType) -> Result<ArrayRef> {
         let side = self.side;
         // Each row is looked up once, whatever number of columns is read of it.
         let rows = found.packed.get_or_init(|| {
-            let rows: Vec<_> = self.slots.iter().map(|&slot| (slot != NONE).then(|| side.rows.get(slot))).collect();
+            let rows: Vec<_> = slots.iter().map(|&slot| (slot != NONE).then(|| side.rows.get(slot))).collect();
             PackedRow::prefetch(rows.iter().flatten().copied());
             rows
         });
@@ -124,4 +164,19 @@ impl<'a> Pairs<'a> {
 
 pub(super) fn failed(error: &ArrowError) -> Error {
     Error::internal("joined rows do not fit the schema").with_detail(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partners_that_repeat_are_listed_once_unless_another_has_pushed_them_out() {
+        let other = 7 + Repeated::REMEMBERED as u32;
+        let all = [[3, 7, NONE].repeat(30), vec![other, 7, 3]].concat();
+        let Repeated { slots, picks } = Repeated::among(&all).unwrap();
+        assert_eq!(slots, [3, 7, NONE, other, 7]);
+        assert_eq!(picks.values().iter().map(|pick| slots[*pick as usize]).collect::<Vec<_>>(), all);
+        assert!(Repeated::among(&(0..100).map(|pair| pair * 2 / 3).collect::<Vec<_>>()).is_none());
+    }
 }

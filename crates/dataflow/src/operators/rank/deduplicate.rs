@@ -8,7 +8,6 @@ use std::cmp::Ordering;
 
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::buffer::ScalarBuffer;
-use arrow::compute::take_record_batch;
 use arrow_schema::SchemaRef;
 use weir_state::expiry::{Expiry, written_field};
 use weir_state::frozen::{key_column, removed, word_column};
@@ -32,6 +31,7 @@ use crate::operators::sorted::order::View;
 use crate::operators::sorted::snapshot::{restored, written_ms};
 use crate::operators::sorted::{FRESH, Input, Picked, ROWS, RowPlan, Touched};
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
+use crate::select::take_rows;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -178,7 +178,7 @@ impl Deduplicate {
         let rows = if all {
             batch.rows.clone()
         } else {
-            take_record_batch(&batch.rows, &UInt32Array::from(changes.rows.clone())).map_err(failed)?
+            take_rows(&batch.rows, &UInt32Array::from(changes.rows.clone())).map_err(failed)?
         };
         let rows = rows.with_schema(SchemaRef::clone(&self.output)).map_err(failed)?;
         let op = |&existed: &bool| if existed { RowOp::UpdateAfter as u8 } else { RowOp::Insert as u8 };

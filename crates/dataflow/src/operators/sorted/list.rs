@@ -9,8 +9,9 @@ use std::ops::Range;
 /// A run that is longer than this is cut in two.
 const RUN_MAX: usize = 512;
 
-/// A row.
+/// A row. Without padding: there is one for each that is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(C, packed(4))]
 pub(crate) struct Entry {
     /// The word by which it is compared first.
     pub(crate) lead: u64,

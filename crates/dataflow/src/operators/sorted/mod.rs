@@ -14,6 +14,7 @@ pub(crate) mod snapshot;
 
 use std::cmp::Ordering;
 
+use arrow::array::ArrayRef;
 use weir_state::expiry::Expiry;
 use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyTable;
@@ -49,6 +50,8 @@ pub(crate) struct Input {
     pub(crate) values: Vec<Values>,
     /// The words by which rows are compared first.
     pub(crate) leads: Vec<u64>,
+    /// All columns as they have come; none if the rows are not of a batch.
+    pub(crate) columns: Vec<ArrayRef>,
 }
 
 impl Input {
@@ -64,7 +67,7 @@ impl Input {
         hash_values(&keys, rows, &mut hashes);
         check_range(range, &hashes)?;
         plan.order.leads(&values, rows, &mut leads);
-        Ok(Self { rows, hashes, keys, values, leads })
+        Ok(Self { rows, hashes, keys, values, leads, columns: columns.to_vec() })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Rows of a batch and rows that are kept, together as columns.
 
+use std::cell::OnceCell;
+
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;
 use weir_state::keys::{KeyTable, KeyValue};
@@ -10,6 +12,7 @@ use weir_types::{Error, Result};
 use super::plan::Place;
 use super::{FRESH, Input, RowPlan};
 use crate::operators::aggregate::result_columns::collect;
+use crate::select::interleave;
 
 /// Rows that are kept, by slot.
 pub(crate) trait Kept {
@@ -57,31 +60,54 @@ impl<K: Kept> Picked<'_, K> {
 
     /// Some of them.
     pub(crate) fn some_columns(&self, columns: impl IntoIterator<Item = usize>) -> Result<Vec<ArrayRef>> {
-        // Each row is looked up once, whatever number of columns is read of it.
-        let found = |&row: &u32| match row.checked_sub(FRESH) {
-            Some(row) => Row::Fresh(row as usize),
-            None => Row::Kept(self.kept.values(row)),
-        };
-        let rows: Vec<Row<'_>> = self.rows.iter().map(found).collect();
-        let column = |column: usize| {
-            let data_type = self.plan.input.field(column).data_type();
-            match self.plan.places[column] {
-                Place::Key(key) => self.key_column(key, data_type),
-                Place::Value(value) => self.value_column(&rows, value, data_type),
+        let (mut kept, mut picks) = (Vec::new(), Vec::with_capacity(self.rows.len()));
+        picks.extend(self.rows.iter().map(|&row| match row.checked_sub(FRESH) {
+            Some(row) => (0, row as usize),
+            None => {
+                kept.push(row);
+                (1, kept.len() - 1)
             }
+        }));
+        // Each row is looked up once, whatever number of columns is read of it.
+        let (found_kept, found_all) = (OnceCell::new(), OnceCell::new());
+        let column = |column: usize| match self.as_it_came(column).filter(|_| kept.len() < self.rows.len()) {
+            Some(fresh) => {
+                let kept = self.column((&kept, &found_kept), column)?;
+                interleave([fresh, &kept], &picks)
+                    .map_err(|error| Error::internal("could not gather rows").with_detail(error.to_string()))
+            }
+            None => self.column((self.rows, &found_all), column),
         };
         columns.into_iter().map(column).collect()
     }
 
-    /// The values of all rows, given how to find those of the batch and those that are kept.
-    fn pick<T>(&self, fresh: impl Fn(usize) -> T, kept: impl Fn(u32) -> T) -> impl Iterator<Item = T> {
-        self.rows.iter().map(move |&row| match row.checked_sub(FRESH) {
-            Some(row) => fresh(row as usize),
-            None => kept(row),
-        })
+    /// A column of the batch, unless state would give its values back otherwise: those are taken back as they were passed on.
+    fn as_it_came(&self, column: usize) -> Option<&ArrayRef> {
+        let data_type = self.plan.input.field(column).data_type();
+        let is_key = matches!(self.plan.places[column], Place::Key(_));
+        let is_same = !(data_type.is_nested() || (is_key && data_type.is_floating()));
+        self.input.columns.get(column).filter(|fresh| is_same && fresh.data_type() == data_type)
     }
 
-    fn key_column(&self, column: usize, data_type: &DataType) -> Result<ArrayRef> {
+    /// One column of some rows, value by value.
+    fn column<'s>(&'s self, (rows, found): (&[u32], &OnceCell<Vec<Row<'s>>>), column: usize) -> Result<ArrayRef> {
+        let data_type = self.plan.input.field(column).data_type();
+        let find = |&row: &u32| match row.checked_sub(FRESH) {
+            Some(row) => Row::Fresh(row as usize),
+            None => Row::Kept(self.kept.values(row)),
+        };
+        let find_all = || {
+            let rows: Vec<Row<'_>> = rows.iter().map(find).collect();
+            PackedRow::prefetch(rows.iter().filter_map(|row| if let Row::Kept(row) = row { Some(*row) } else { None }));
+            rows
+        };
+        match self.plan.places[column] {
+            Place::Key(key) => self.key_column(rows, key, data_type),
+            Place::Value(value) => self.value_column(found.get_or_init(find_all), value, data_type),
+        }
+    }
+
+    fn key_column(&self, rows: &[u32], column: usize, data_type: &DataType) -> Result<ArrayRef> {
         let values = &self.input.keys;
         let kept = |row| self.kept.key(column, row);
         // Without a batch, all rows are kept.
@@ -91,20 +117,20 @@ impl<K: Kept> Picked<'_, K> {
             Form::Word | Form::Float => {
                 let fresh = |row| if let Some(Data::Words(words)) = present(row) { Some(words[row]) } else { None };
                 let kept = |row| if let KeyValue::Word(word) = kept(row) { Some(word) } else { None };
-                let (words, nulls) = collect(self.pick(fresh, kept));
+                let (words, nulls) = collect(pick(rows, fresh, kept));
                 Values::words_to_array(data_type, words, nulls)
             }
             Form::Wide => {
                 let fresh = |row| if let Some(Data::Wides(wides)) = present(row) { Some(wides[row]) } else { None };
                 let kept = |row| if let KeyValue::Wide(wide) = kept(row) { Some(wide) } else { None };
-                let (wides, nulls) = collect(self.pick(fresh, kept));
+                let (wides, nulls) = collect(pick(rows, fresh, kept));
                 Values::wides_to_array(data_type, wides, nulls)
             }
             Form::Bytes => {
                 let fresh =
                     |row| if let Some(Data::Bytes(bytes)) = present(row) { Some(bytes.value(row)) } else { None };
                 let kept = |row| if let KeyValue::Bytes(bytes) = kept(row) { Some(bytes) } else { None };
-                Values::bytes_to_array(data_type, self.pick(fresh, kept))
+                Values::bytes_to_array(data_type, pick(rows, fresh, kept))
             }
         }
     }
@@ -139,6 +165,14 @@ impl<K: Kept> Picked<'_, K> {
             }
         }
     }
+}
+
+/// The values of rows, given how to find those of the batch and those that are kept.
+fn pick<T>(rows: &[u32], fresh: impl Fn(usize) -> T, kept: impl Fn(u32) -> T) -> impl Iterator<Item = T> {
+    rows.iter().map(move |&row| match row.checked_sub(FRESH) {
+        Some(row) => fresh(row as usize),
+        None => kept(row),
+    })
 }
 
 /// Where the values of a row are.

@@ -95,5 +95,5 @@ pub(crate) fn restored(plan: &RowPlan, batch: &RecordBatch, first: usize) -> Res
         return Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not have the hashes stored with them"));
     }
     plan.order.leads(&values, rows, &mut leads);
-    Ok(Input { rows, hashes, keys, values, leads })
+    Ok(Input { rows, hashes, keys, values, leads, columns: Vec::new() })
 }

@@ -6,13 +6,14 @@
 use std::ops::Range;
 
 use arrow::array::{ArrayRef, UInt32Array};
-use arrow::compute::{take, take_record_batch};
+use arrow::compute::take;
 use weir_state::key_hash::hash_keys;
 use weir_types::ids::Parallelism;
 use weir_types::key_range::subtask_of;
 use weir_types::{Error, Result};
 
 use crate::element::Batch;
+use crate::select::take_rows;
 
 /// Routes by key hash; keeps its scratch space between batches.
 #[derive(Debug)]
@@ -105,5 +106,5 @@ fn gather(batch: &Batch, rows: UInt32Array) -> Result<Batch> {
         }
         None => None,
     };
-    Ok(Batch { rows: take_record_batch(&batch.rows, &rows).map_err(failed)?, ops })
+    Ok(Batch { rows: take_rows(&batch.rows, &rows).map_err(failed)?, ops })
 }
