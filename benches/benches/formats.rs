@@ -1,17 +1,20 @@
-//! How fast files of each format are read, by way of the connector; for Avro beside the reader of the crate `arrow-avro`.
+//! How fast files of each format are read by way of the connector, and those of JSON written; beside the readers of the crates
+//! `arrow-avro` and `parquet`, and the writer of `arrow-json`.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::BufReader;
+use std::io::{BufReader, BufWriter};
 use std::path::Path;
 use std::sync::Arc;
 
 use arrow::array::{
     ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray, TimestampMillisecondArray,
 };
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use arrow::json::LineDelimitedWriter;
+use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use tokio::runtime::Runtime;
 use weir_connector_kinds::filesystem::{KIND, files};
 use weir_connectors::Connectors;
@@ -24,6 +27,7 @@ use weir_types::ids::JobId;
 use weir_types::store::StoreAddress;
 
 const ROWS: i64 = 100_000;
+const BUFFER_BYTES: usize = 256 << 10;
 const MESSAGE: &str = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message Bid {
     int64 auction = 1; int64 bidder = 2; double price = 3; string channel = 4; string url = 5; google.protobuf.Timestamp at = 6; bool is_last = 7; }"#;
 
@@ -60,6 +64,10 @@ fn connector(directory: &Path, options: &[(&str, &str)]) -> ConnectorSpec {
     ConnectorSpec { kind: KIND, options }
 }
 
+fn batches(rows: &RecordBatch) -> impl Iterator<Item = RecordBatch> {
+    (0..rows.num_rows()).step_by(1000).map(|start| rows.slice(start, 1000))
+}
+
 /// Writes a file, and gives its name.
 async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) -> String {
     let context = SinkContext {
@@ -77,9 +85,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
     };
     let mut sink = Connectors.sink(context).unwrap();
     sink.ready().await.unwrap();
-    for start in (0..rows.num_rows()).step_by(1000) {
-        sink.write(&Batch::inserts(rows.slice(start, 1000))).unwrap();
-    }
+    batches(&rows).for_each(|rows| sink.write(&Batch::inserts(rows)).unwrap());
     sink.finish().await.unwrap();
     // It waits, hidden, for somebody to commit it.
     let written =
@@ -117,14 +123,18 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
     }
 }
 
-fn formats(criterion: &mut Criterion) {
+fn reading(criterion: &mut Criterion) {
     let (runtime, rows) = (Runtime::new().unwrap(), rows());
     let mut group = criterion.benchmark_group("formats");
     group.throughput(Throughput::Elements(ROWS as u64)).sample_size(10);
     let protobuf = [("protobuf.schema", MESSAGE), ("protobuf.message-class-name", "Bid")];
-    for (format, options) in
-        [("json", &[][..]), ("csv", &[]), ("avro", &[("avro.codec", "null")]), ("protobuf", &protobuf)]
-    {
+    for (format, options) in [
+        ("json", &[][..]),
+        ("csv", &[]),
+        ("avro", &[("avro.codec", "null")]),
+        ("parquet", &[]),
+        ("protobuf", &protobuf),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let connector = connector(directory.path(), &[&[("format", format)], options].concat());
         let file = runtime.block_on(write(connector.clone(), directory.path(), rows.clone()));
@@ -134,8 +144,18 @@ fn formats(criterion: &mut Criterion) {
         if format == "avro" {
             group.bench_function("read/arrow-avro", |bencher| {
                 bencher.iter(|| {
-                    let file = BufReader::with_capacity(256 << 10, File::open(directory.path().join(&file)).unwrap());
+                    let file =
+                        BufReader::with_capacity(BUFFER_BYTES, File::open(directory.path().join(&file)).unwrap());
                     let reader = arrow_avro::reader::ReaderBuilder::new().with_batch_size(8192).build(file).unwrap();
+                    assert_eq!(reader.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), ROWS as usize);
+                });
+            });
+        }
+        if format == "parquet" {
+            group.bench_function("read/parquet-crate", |bencher| {
+                bencher.iter(|| {
+                    let file = File::open(directory.path().join(&file)).unwrap();
+                    let reader = ParquetRecordBatchReader::try_new(file, 8192).unwrap();
                     assert_eq!(reader.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), ROWS as usize);
                 });
             });
@@ -144,5 +164,28 @@ fn formats(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, formats);
+/// Both make the file durable.
+fn writing(criterion: &mut Criterion) {
+    let (runtime, rows) = (Runtime::new().unwrap(), rows());
+    let mut group = criterion.benchmark_group("formats");
+    group.throughput(Throughput::Elements(ROWS as u64)).sample_size(10);
+    let own = |path: &Path| {
+        runtime.block_on(write(connector(path, &[("format", "json")]), path, rows.clone()));
+    };
+    let theirs = |path: &Path| {
+        let file = BufWriter::with_capacity(BUFFER_BYTES, File::create(path.join("bids")).unwrap());
+        let mut writer = LineDelimitedWriter::new(file);
+        batches(&rows).for_each(|rows| writer.write(&rows).unwrap());
+        writer.into_inner().into_inner().unwrap().sync_all().unwrap();
+    };
+    for (name, write) in [("write/json", &own as &dyn Fn(&Path)), ("write/arrow-json", &theirs)] {
+        group.bench_function(name, |bencher| {
+            let directory = || tempfile::tempdir().unwrap();
+            bencher.iter_batched_ref(directory, |directory| write(directory.path()), BatchSize::PerIteration);
+        });
+    }
+    group.finish();
+}
+
+criterion_group!(benches, reading, writing);
 criterion_main!(benches);
