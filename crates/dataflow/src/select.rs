@@ -1,5 +1,5 @@
 //! Some rows of columns. Arrow's kernels of the same names do it, but for texts, which are most of what is moved: short ones are copied
-//! in blocks here ([`weir_types::copy`]), and a filter copies whole runs of rows, or nothing.
+//! in blocks here ([`weir_types::copy`]), and a filter that most rows pass copies whole runs of them, or nothing.
 
 use std::sync::Arc;
 
@@ -40,8 +40,8 @@ pub(crate) fn interleave(columns: [&ArrayRef; 2], picks: &[(usize, usize)]) -> R
 /// The rows that a mask without nulls lets pass.
 pub(crate) struct Filter {
     predicate: FilterPredicate,
-    /// From the first row of each up to, not including, the second; none if there are no texts.
-    runs: Vec<(usize, usize)>,
+    /// From the first row of each up to, not including, the second; none unless there are texts, and four rows in five pass.
+    runs: Option<Vec<(usize, usize)>>,
 }
 
 impl Filter {
@@ -50,13 +50,14 @@ impl Filter {
         let builder = FilterBuilder::new(mask);
         let predicate = if batch.num_columns() > 1 { builder.optimize() } else { builder }.build();
         let has_texts = batch.columns().iter().any(|column| column.as_string_opt::<i32>().is_some());
-        Self { predicate, runs: if has_texts { mask.values().set_slices().collect() } else { Vec::new() } }
+        let are_long = predicate.count() * 5 >= mask.len() * 4;
+        Self { predicate, runs: (has_texts && are_long).then(|| mask.values().set_slices().collect()) }
     }
 
     /// Of all columns of the batch.
     pub(crate) fn rows(&self, batch: &RecordBatch) -> Result<RecordBatch> {
-        with_columns(batch, self.predicate.count(), |column| match column.as_string_opt() {
-            Some(texts) => self.texts(texts),
+        with_columns(batch, self.predicate.count(), |column| match column.as_string_opt().zip(self.runs.as_ref()) {
+            Some((texts, runs)) => self.texts(texts, runs),
             None => self.column(column),
         })
     }
@@ -66,11 +67,11 @@ impl Filter {
         self.predicate.filter(column)
     }
 
-    fn texts(&self, texts: &StringArray) -> Result<ArrayRef> {
+    fn texts(&self, texts: &StringArray, runs: &[(usize, usize)]) -> Result<ArrayRef> {
         let from = texts.value_offsets();
         let (mut offsets, mut len) = (Vec::with_capacity(self.predicate.count() + 1), 0);
         offsets.push(0);
-        for &(start, end) in &self.runs {
+        for &(start, end) in runs {
             let left_out = from[start] - len;
             offsets.extend(from[start + 1..=end].iter().map(|offset| offset - left_out));
             len = from[end] - left_out;
@@ -81,7 +82,7 @@ impl Filter {
             texts.values().slice_with_length(first, len)
         } else {
             let mut bytes = Vec::with_capacity(len + BLOCK);
-            for &(start, end) in &self.runs {
+            for &(start, end) in runs {
                 append(&mut bytes, &texts.value_data()[from[start] as usize..], (from[end] - from[start]) as usize);
             }
             bytes.into()
@@ -178,7 +179,7 @@ mod tests {
         }
 
         #[test]
-        fn texts_are_filtered_as_by_arrow(column in column(), passing in vec(prop::bool::weighted(0.7), 40)) {
+        fn texts_are_filtered_as_by_arrow(column in column(), passing in vec(prop::bool::weighted(0.9), 40)) {
             let mask = BooleanArray::from(passing).slice(1, column.len());
             let batch = RecordBatch::try_from_iter_with_nullable([("text", column, true)]).unwrap();
             prop_assert_eq!(Filter::new(&mask, &batch).rows(&batch).unwrap(), compute::filter_record_batch(&batch, &mask).unwrap());
@@ -187,11 +188,11 @@ mod tests {
 
     #[test]
     fn a_filter_that_leaves_out_no_bytes_copies_none() {
-        let texts = StringArray::from(vec![Some("cut off"), Some("a"), None, Some("bc"), Some("")]);
-        let batch = RecordBatch::try_from_iter([("text", Arc::new(texts.slice(1, 4)) as ArrayRef)]).unwrap();
-        let rows = Filter::new(&vec![true, false, true, false].into(), &batch).rows(&batch).unwrap();
+        let texts = StringArray::from(vec![Some("cut off"), Some("a"), None, Some("bc"), Some(""), Some("d")]);
+        let batch = RecordBatch::try_from_iter([("text", Arc::new(texts.slice(1, 5)) as ArrayRef)]).unwrap();
+        let rows = Filter::new(&vec![true, false, true, true, true].into(), &batch).rows(&batch).unwrap();
         let left = rows.column(0).as_string::<i32>();
-        assert_eq!(left, &StringArray::from(vec!["a", "bc"]));
+        assert_eq!(left, &StringArray::from(vec!["a", "bc", "", "d"]));
         assert_eq!(left.value(0).as_ptr(), texts.value(1).as_ptr());
     }
 

@@ -10,7 +10,7 @@ mod table;
 
 use std::sync::Arc;
 
-use weir_types::copy::append;
+use weir_types::copy::{BLOCK, append};
 use weir_types::{Error, Result};
 
 use crate::tables::arena::{Arena, FrozenArena};
@@ -110,7 +110,7 @@ impl PackedRows {
             self.layout = Arc::new(Layout::clone(&self.layout).near(values, row));
         }
         let (layout, fresh) = (&self.layout, slot as usize == self.rows.slots());
-        self.head.resize(layout.head_room(), 0);
+        self.head.resize(layout.head_room().max(BLOCK), 0);
         let (head, strings) = layout.pack_head(values, row, &mut self.head);
         // Straight to where the row stays: its strings are most of it.
         let write = |into: &mut Vec<u8>| {
