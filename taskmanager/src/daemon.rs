@@ -34,8 +34,6 @@ const EVENTS_MAX: usize = 1024;
 /// How often a way to a JobManager is looked for before anything is listened on, and with which pauses.
 const ADDRESS_TRIES: u32 = 10;
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is asked whether huge pages are still worth it.
-const PAGES_INTERVAL: Duration = Duration::from_secs(1);
 /// How long other TaskManagers may take for what was sent to them, when this one ends.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -124,19 +122,6 @@ fn files_runtime() -> Result<Runtime> {
         .map_err(|error| Error::io("could not start the files runtime", &error))
 }
 
-/// Allows huge pages while much memory is in use. State grows by hundreds of megabytes a second, and each small page of it costs a fault:
-/// they are allowed at once, and taken away at leisure.
-async fn choose_pages(memory: Arc<MemoryBudget>) {
-    loop {
-        memory.large().await;
-        weir_service::runtime::allow_huge_pages(true);
-        while memory.is_large() {
-            tokio::time::sleep(PAGES_INTERVAL).await;
-        }
-        weir_service::runtime::allow_huge_pages(false);
-    }
-}
-
 /// Registers with the JobManager and runs what it deploys, until `shutdown` is requested.
 ///
 /// # Errors
@@ -160,7 +145,6 @@ pub async fn run(
     };
     tracing::info!(%id, slots = config.slots, memory_budget = %config.memory_budget, "task manager started");
     let memory = MemoryBudget::spilling(config.memory_budget.0, config.state.open(spill)?);
-    tokio::spawn(shutdown.token().clone().run_until_cancelled_owned(choose_pages(memory.clone())));
     let io = Handle::current();
     let data_plane = Arc::new(DataPlane::new(id.clone(), config.exchange.settings(), memory.clone(), io.clone()));
     let copies = config.local_copies.open()?;

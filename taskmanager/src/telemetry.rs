@@ -21,6 +21,9 @@ use weir_types::ids::SubtaskId;
 
 use crate::tasks::{Task, Tasks};
 
+/// So much memory is read faster in huge pages than what they waste is worth.
+const HUGE_PAGES_FROM: u64 = 64 << 20;
+
 /// One subtask, as `/subtasks` shows it.
 #[derive(Clone, Debug, Serialize)]
 struct View {
@@ -58,12 +61,14 @@ pub(crate) struct Telemetry {
     slots: u32,
     /// What of each subtask has been added to the process's counters.
     counted: HashMap<SubtaskId, [u64; 6]>,
+    /// Whether the process may have huge pages; not from its start.
+    huge_pages: bool,
 }
 
 impl Telemetry {
     pub(crate) fn new(memory: Arc<MemoryBudget>, copies: Arc<LocalCopies>, slots: u32) -> Self {
         let subtasks = watch::Sender::new(Vec::new());
-        Self { subtasks, memory, copies, slots, counted: HashMap::new() }
+        Self { subtasks, memory, copies, slots, counted: HashMap::new(), huge_pages: false }
     }
 
     /// The HTTP routes beside those that every process has.
@@ -102,6 +107,10 @@ impl Telemetry {
             }
         }
         self.counted = counted;
+        let huge_pages = self.memory.used() >= HUGE_PAGES_FROM;
+        if std::mem::replace(&mut self.huge_pages, huge_pages) != huge_pages {
+            weir_service::runtime::allow_huge_pages(huge_pages);
+        }
         metrics::gauge!("weir_taskmanager_slots").set(f64::from(self.slots));
         metrics::gauge!("weir_taskmanager_memory_budget_bytes").set(self.memory.limit() as f64);
         metrics::gauge!("weir_taskmanager_subtasks").set(f64::from(running));

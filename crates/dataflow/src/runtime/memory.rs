@@ -20,9 +20,6 @@ use crate::operator::Spillable;
 use crate::runtime::chain::named;
 use crate::runtime::spill::SpillSpace;
 
-/// See [`MemoryBudget::is_large`].
-const LARGE_BYTES: u64 = 64 << 20;
-
 /// A limit that all subtasks and channels of one TaskManager share.
 #[derive(Debug)]
 pub struct MemoryBudget {
@@ -36,8 +33,6 @@ pub struct MemoryBudget {
     snapshots: AtomicU64,
     /// Told when not all of it fits.
     crowded: Notify,
-    /// Told when it has become [large](MemoryBudget::is_large).
-    grown: Notify,
 }
 
 impl MemoryBudget {
@@ -52,8 +47,8 @@ impl MemoryBudget {
     }
 
     fn with(limit: u64, spill: Option<Arc<SpillSpace>>) -> Arc<Self> {
-        let (used, spillable, snapshots, crowded, grown) = Default::default();
-        Arc::new(Self { limit, used, spillable, spill, snapshots, crowded, grown })
+        let (used, spillable, snapshots, crowded) = Default::default();
+        Arc::new(Self { limit, used, spillable, spill, snapshots, crowded })
     }
 
     /// Where state goes that there is no room for.
@@ -76,18 +71,6 @@ impl MemoryBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Whether that is so much that it is read faster in huge pages than what they waste is worth.
-    pub fn is_large(&self) -> bool {
-        self.used() >= LARGE_BYTES
-    }
-
-    /// Returns when it is. One may wait for that at a time.
-    pub async fn large(&self) {
-        while !self.is_large() {
-            self.grown.notified().await;
-        }
-    }
-
     /// Bytes that snapshots hold beside that.
     pub fn used_by_snapshots(&self) -> u64 {
         self.snapshots.load(Ordering::Relaxed)
@@ -107,10 +90,7 @@ impl MemoryBudget {
 
     /// Counts bytes that are bounded elsewhere, as those in channels are.
     pub(crate) fn add(&self, bytes: u64) {
-        let before = self.used.fetch_add(bytes, Ordering::Relaxed);
-        if before < LARGE_BYTES && before.saturating_add(bytes) >= LARGE_BYTES {
-            self.grown.notify_one();
-        }
+        self.used.fetch_add(bytes, Ordering::Relaxed);
         self.make_room();
     }
 
@@ -248,19 +228,6 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-
-    #[test]
-    fn whoever_waits_for_large_memory_is_woken_when_it_is_large_and_not_when_it_was() {
-        let budget = MemoryBudget::unlimited();
-        let mut account = MemoryAccount::new(Arc::clone(&budget), "join");
-        let mut large = std::pin::pin!(budget.large());
-        for bytes in [1, LARGE_BYTES, LARGE_BYTES - 1] {
-            account.set(bytes).unwrap();
-        }
-        assert_eq!(large.as_mut().now_or_never(), None);
-        account.set(LARGE_BYTES).unwrap();
-        assert_eq!(large.now_or_never(), Some(()));
-    }
 
     #[test]
     fn growth_beyond_the_budget_names_the_operator() {
