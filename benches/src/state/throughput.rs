@@ -73,7 +73,10 @@ pub(crate) async fn nexmark(args: &Args, queries: &[String], events: u64) -> Res
     for query in queries {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("nexmark").join(format!("{query}.sql"));
         let text = std::fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
-        let script = variables.fill(&format!("{TABLES}{text}")).replace("'10 s'", &format!("'{}'", args.checkpoints));
+        // In the order of the script q23 keeps each bid twice, as it does in Flink.
+        let order = "SET 'table.optimizer.join-reorder-enabled' = 'false';";
+        let script =
+            variables.fill(&format!("{TABLES}{order}{text}")).replace("'10 s'", &format!("'{}'", args.checkpoints));
         run(args, &script, &[(query, events)]).await?;
     }
     Ok(())

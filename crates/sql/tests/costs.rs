@@ -289,3 +289,24 @@ fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
     assert!(chosen(timed, "", one).is_some() && chosen("", endless, one).is_some());
     assert_eq!(chosen(timed, endless, one), None);
 }
+
+#[test]
+fn a_source_says_which_of_its_kinds_of_rows_have_keys_and_which_are_few() {
+    let script = |options: &str| {
+        format!(
+            "CREATE TABLE events (event_type INT, person ROW<id BIGINT>, auction ROW<seller BIGINT>, bid ROW<bidder BIGINT>)
+             WITH ('connector' = 'nexmark'{options});
+             CREATE VIEW p AS SELECT person.id FROM events WHERE event_type = 0;
+             CREATE VIEW a AS SELECT auction.seller FROM events WHERE event_type = 1;
+             CREATE VIEW b AS SELECT bid.bidder FROM events WHERE event_type = 2;
+             SELECT * FROM b JOIN p ON id = bidder JOIN a ON seller = id"
+        )
+    };
+    let is_first_of_bids = |joins: Vec<String>| joins[0].contains("bidder");
+    assert!(!is_first_of_bids(joins(&script(""))));
+    assert!(is_first_of_bids(joins(&script(", 'auction.proportion' = '99'"))));
+
+    let written = uids(&script(""), Joins::AsWritten);
+    assert_ne!(uids(&script(""), Joins::Anew), written);
+    assert_eq!(uids(&script(""), Joins::Like(written.clone())), written);
+}

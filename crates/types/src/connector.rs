@@ -53,6 +53,11 @@ pub trait Connector: Send + Sync {
         None
     }
 
+    /// What is known of the rows in which a column has this value, where a table has rows of several kinds.
+    fn subset(&self, _table: &ConnectorSpec, _column: &str, _value: i64) -> Option<Subset> {
+        None
+    }
+
     /// Where the output of a sink goes that is committed with snapshots; none: its rows are seen as they are written.
     ///
     /// # Errors
@@ -89,6 +94,15 @@ pub trait Generator {
     /// # Errors
     /// `INVALID_ARGUMENT` for options out of range, or if it is no split of such a table.
     fn end(&self, table: &ConnectorSpec, split: &str) -> Result<Option<u64>>;
+}
+
+/// See [`Connector::subset`]. It decides about costs alone.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Subset {
+    /// Of all rows of the table.
+    pub share: f64,
+    /// A column, and fields within it, in which no two of these rows are equal.
+    pub key: Option<&'static [&'static str]>,
 }
 
 /// One of the connectors: all that a graph has of it is its name.

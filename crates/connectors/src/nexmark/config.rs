@@ -1,5 +1,6 @@
 //! The options of a nexmark table, and the fixed parameters of the public suite.
 
+use weir_connector_kinds::nexmark::PROPORTIONS;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -56,9 +57,9 @@ impl Config {
             }
             Err(Error::invalid(format!("option '{key}' must lie between {min} and {max}, not {value}")))
         };
-        let persons = bounded("person.proportion", 1, 0, PROPORTION_MAX)?;
-        let auctions = bounded("auction.proportion", 3, 0, PROPORTION_MAX)?;
-        let bids = bounded("bid.proportion", 46, 0, PROPORTION_MAX)?;
+        let [persons, auctions, bids] =
+            PROPORTIONS.map(|(option, default)| bounded(option, default, 0, PROPORTION_MAX));
+        let (persons, auctions, bids) = (persons?, auctions?, bids?);
         if persons + auctions + bids == 0 {
             return Err(Error::invalid("the proportions of persons, auctions and bids are all zero"));
         }

@@ -1,6 +1,6 @@
 //! What planning needs to know of `nexmark`, and how its events are dealt out to splits.
 
-use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, OptionKind, OptionSpec};
+use weir_types::connector::{Connector, ConnectorKind, Descriptor, Generator, OptionKind, OptionSpec, Subset};
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::SplitPosition;
@@ -14,6 +14,9 @@ pub const KIND: ConnectorKind = ConnectorKind::new(&Nexmark);
 
 /// Events are dealt out to splits in blocks of this many, round robin.
 pub const NEXMARK_BLOCK_EVENTS: u64 = 1000;
+
+/// By `event_type`: the option that says how many events of an epoch have it, and its default.
+pub const PROPORTIONS: [(&str, u64); 3] = [("person.proportion", 1), ("auction.proportion", 3), ("bid.proportion", 46)];
 
 struct Nexmark;
 
@@ -61,6 +64,13 @@ impl Connector for Nexmark {
 
     fn pushes_down(&self, table: &ConnectorSpec) -> bool {
         table.text("push-down").is_none_or(|value| !value.eq_ignore_ascii_case("false"))
+    }
+
+    fn subset(&self, table: &ConnectorSpec, column: &str, value: i64) -> Option<Subset> {
+        const KEYS: [Option<&[&str]>; 3] = [Some(&["person", "id"]), Some(&["auction", "id"]), None];
+        let kind = usize::try_from(value).ok().filter(|kind| column == "event_type" && *kind < KEYS.len())?;
+        let counts = PROPORTIONS.map(|(option, default)| table.integer(option, default).unwrap_or(default) as f64);
+        Some(Subset { share: counts[kind] / counts.iter().sum::<f64>().max(1.0), key: KEYS[kind] })
     }
 
     fn generator(&self) -> Option<&dyn Generator> {

@@ -4,7 +4,7 @@ mod each;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
-mod scan;
+pub(crate) mod scan;
 mod schema;
 mod spec;
 mod splits;

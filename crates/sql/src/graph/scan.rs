@@ -254,7 +254,7 @@ fn integer(value: &ScalarValue) -> Option<i64> {
 }
 
 /// `column = literal`, either way round.
-fn equality(expr: &Expr) -> Option<(usize, i64)> {
+pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {
     let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
     match (column_index(left), &**right, column_index(right), &**left) {
         (Some(column), Expr::Literal(value, _), ..) | (_, _, Some(column), Expr::Literal(value, _)) => {
@@ -381,7 +381,7 @@ impl PathTree {
 }
 
 /// The column and path of `#i.a.b`, if an expression is one.
-fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
+pub(crate) fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
     if let Some(index) = column_index(expr) {
         return Some((index, Vec::new()));
     }

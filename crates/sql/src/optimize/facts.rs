@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
 use datafusion::prelude::Expr;
+use weir_types::connector::Subset;
 use weir_types::graph::{ConnectorSpec, JoinKind, RankFunction, TableRows};
 
 use super::conditions::{following, is_exact, is_movable, subject};
+use crate::graph::scan::{equality, path_of};
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Join, Kind, Rel, column, column_index, columns_of, substitute};
 
@@ -120,8 +122,14 @@ impl<'a> Facts<'a> {
             }
             Kind::Calc { input, predicate, exprs } => {
                 let mut known = Known::clone(&self.of(input));
-                predicate.iter().flat_map(conjuncts).for_each(|condition| known.filter(&condition));
-                known.moved(|index| place(exprs, index))
+                for condition in predicate.iter().flat_map(conjuncts) {
+                    let share = known.share;
+                    known.filter(&condition);
+                    known.share = subset(input, &condition).map_or(known.share, |subset| share * subset.share);
+                }
+                let mut known = known.moved(|index| place(exprs, index));
+                known.keys.extend(keys_of_subset(input, exprs));
+                known
             }
             Kind::Group { input, keys, sets, calls, .. } | Kind::Aggregate { input, keys, sets, calls, .. } => {
                 let known = self.of(input).moved(|index| place(keys, index).filter(|_| sets.is_empty()));
@@ -188,6 +196,23 @@ impl<'a> Facts<'a> {
         let name = shortened(format!("{}, {}", left.name, right.name));
         Known { name, keys, filters, rows: None, share: left.share * right.share, changes }
     }
+}
+
+/// What the connector of a table knows of the rows that pass a filter.
+fn subset(rel: &Rel, filter: &Expr) -> Option<Subset> {
+    let (Kind::Scan(table), Some((column, value))) = (&rel.kind, equality(filter)) else { return None };
+    table.kind().subset(&table.connector, &rel.columns[column].name, value)
+}
+
+/// Those of these expressions over filtered rows of a table that its connector knows to be unique.
+fn keys_of_subset(filtered: &Rel, exprs: &[Expr]) -> Vec<Columns> {
+    let Kind::Calc { input: table, predicate, exprs: passed } = &filtered.kind else { return Vec::new() };
+    let is_at = |expr: &Expr, names: &[&str]| {
+        let path = path_of(expr).and_then(|(column, fields)| Some((column_index(&passed[column])?, fields)));
+        path.is_some_and(|(column, fields)| [&table.columns[column].name].into_iter().chain(&fields).eq(names))
+    };
+    let keys = predicate.iter().flat_map(conjuncts).filter_map(|filter| subset(table, &filter)?.key);
+    keys.filter_map(|key| exprs.iter().position(|expr| is_at(expr, key))).map(|key| Columns::from([key])).collect()
 }
 
 /// Views that are joined with themselves double their names.
