@@ -4,7 +4,7 @@ mod each;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
-pub(crate) mod scan;
+mod scan;
 mod schema;
 mod spec;
 mod splits;

@@ -16,6 +16,7 @@ use weir_types::graph::PushedFilter;
 use weir_types::{Error, Result};
 
 use crate::lower::{Node, NodeKind};
+use crate::relations::shapes::{equality, integer, path_of};
 use crate::relations::simplify::{conjunction, conjuncts, simplify};
 use crate::relations::{Column, Origin, Table, column, column_index, columns_of, internal, substitute};
 
@@ -243,27 +244,6 @@ impl Filter {
     }
 }
 
-fn integer(value: &ScalarValue) -> Option<i64> {
-    if !value.data_type().is_signed_integer() {
-        return None;
-    }
-    match value.cast_to(&DataType::Int64) {
-        Ok(ScalarValue::Int64(value)) => value,
-        _ => None,
-    }
-}
-
-/// `column = literal`, either way round.
-pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {
-    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
-    match (column_index(left), &**right, column_index(right), &**left) {
-        (Some(column), Expr::Literal(value, _), ..) | (_, _, Some(column), Expr::Literal(value, _)) => {
-            Some((column, integer(value)?))
-        }
-        _ => None,
-    }
-}
-
 /// `column = a`, `column IN (a, b)`, or several of these joined by OR.
 fn in_set(expr: &Expr) -> Option<(usize, BTreeSet<i64>)> {
     if let Some((column, value)) = equality(expr) {
@@ -378,21 +358,6 @@ impl PathTree {
             other => other.clone(),
         }
     }
-}
-
-/// The column and path of `#i.a.b`, if an expression is one.
-pub(crate) fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
-    if let Some(index) = column_index(expr) {
-        return Some((index, Vec::new()));
-    }
-    let Expr::ScalarFunction(call) = expr else { return None };
-    let ("$field", [row, Expr::Literal(ScalarValue::Utf8(Some(name)), _)]) = (call.func.name(), call.args.as_slice())
-    else {
-        return None;
-    };
-    let (index, mut path) = path_of(row)?;
-    path.push(name.clone());
-    Some((index, path))
 }
 
 fn collect_paths(expr: &Expr, into: &mut BTreeMap<usize, PathTree>) {

@@ -11,7 +11,7 @@ use weir_types::connector::Subset;
 use weir_types::graph::{ConnectorSpec, JoinKind, RankFunction, TableRows};
 
 use super::conditions::{following, is_exact, is_movable, subject};
-use crate::graph::scan::{equality, path_of};
+use crate::relations::shapes::{equality, path_of};
 use crate::relations::simplify::conjuncts;
 use crate::relations::{Join, Kind, Rel, column, column_index, columns_of, substitute};
 

@@ -9,6 +9,7 @@ pub(crate) mod outer;
 pub(crate) mod over;
 pub(crate) mod pattern;
 mod rel;
+pub(crate) mod shapes;
 pub(crate) mod simplify;
 mod table;
 pub(crate) mod text;

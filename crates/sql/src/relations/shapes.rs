@@ -1,0 +1,45 @@
+//! Expressions of the plain shapes that a source may know something about.
+
+use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::logical_expr::{BinaryExpr, Operator};
+use datafusion::prelude::Expr;
+
+use super::column_index;
+
+/// `column = literal`, either way round.
+pub(crate) fn equality(expr: &Expr) -> Option<(usize, i64)> {
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
+    match (column_index(left), &**right, column_index(right), &**left) {
+        (Some(column), Expr::Literal(value, _), ..) | (_, _, Some(column), Expr::Literal(value, _)) => {
+            Some((column, integer(value)?))
+        }
+        _ => None,
+    }
+}
+
+/// The column and path of `#i.a.b`, if an expression is one.
+pub(crate) fn path_of(expr: &Expr) -> Option<(usize, Vec<String>)> {
+    if let Some(index) = column_index(expr) {
+        return Some((index, Vec::new()));
+    }
+    let Expr::ScalarFunction(call) = expr else { return None };
+    let ("$field", [row, Expr::Literal(ScalarValue::Utf8(Some(name)), _)]) = (call.func.name(), call.args.as_slice())
+    else {
+        return None;
+    };
+    let (index, mut path) = path_of(row)?;
+    path.push(name.clone());
+    Some((index, path))
+}
+
+/// The value of a signed integer of any width.
+pub(crate) fn integer(value: &ScalarValue) -> Option<i64> {
+    if !value.data_type().is_signed_integer() {
+        return None;
+    }
+    match value.cast_to(&DataType::Int64) {
+        Ok(ScalarValue::Int64(value)) => value,
+        _ => None,
+    }
+}
