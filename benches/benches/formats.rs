@@ -19,9 +19,11 @@ use tokio::runtime::Runtime;
 use weir_connector_kinds::filesystem::{KIND, files};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::SinkContext;
 use weir_dataflow::source::{SourceContext, SourceEvent};
+use weir_types::debloat::DebloatTarget;
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::JobId;
 use weir_types::store::StoreAddress;
@@ -83,6 +85,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
         replaces_all: true,
         has_marker: false,
         has_checkpoints: true,
+        debloat: DebloatTarget::OFF,
     };
     let mut sink = Connectors.sink(context).unwrap();
     sink.ready().await.unwrap();
@@ -109,7 +112,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
     let context = SourceContext {
         spec,
         splits: files([file.to_owned()]),
-        batch_rows: 8192,
+        batch_size: BatchSize::fixed(8192),
         io: tokio::runtime::Handle::current(),
         store_address: StoreAddress::default(),
         name: "bench".to_owned(),

@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 use weir_connector_kinds::nexmark::KIND;
 use weir_connectors::{Connectors, nexmark};
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_types::graph::{ConnectorSpec, PushedFilter, SourceSpec};
 use weir_types::ids::Parallelism;
@@ -42,7 +43,7 @@ fn drain(runtime: &Runtime, spec: &SourceSpec) -> usize {
     let context = SourceContext {
         spec: spec.clone(),
         splits,
-        batch_rows: BATCH_ROWS,
+        batch_size: BatchSize::fixed(BATCH_ROWS),
         io: runtime.handle().clone(),
         store_address: Default::default(),
         name: "bench".to_owned(),

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, watch};
 use weir_connector_kinds::{blackhole, print};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Changes, LookupContext};
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
@@ -108,8 +109,8 @@ impl ConnectorFactory for Observed {
         let name = context.name.clone();
         // One without anything to read is never asked for more.
         self.note(&name, if positions.iter().all(Option::is_none) { u64::MAX } else { 0 });
-        let inner =
-            Connectors.source(SourceContext { batch_rows: context.batch_rows.min(self.batch_rows), ..context })?;
+        let batch_size = BatchSize::fixed(context.batch_size.rows_max().min(self.batch_rows));
+        let inner = Connectors.source(SourceContext { batch_size, ..context })?;
         Ok(Box::new(Halting { inner, positions, name, limit: self.limit.subscribe(), observed: self.clone() }))
     }
 

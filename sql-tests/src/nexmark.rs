@@ -16,6 +16,7 @@ use datafusion::prelude::{SessionConfig, SessionContext};
 use weir_connector_kinds::nexmark;
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{SourceContext, SourceEvent};
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::ids::Parallelism;
@@ -142,7 +143,7 @@ async fn generate(variables: &Variables) -> Result<RecordBatch> {
             calc: None,
             watermark: None,
         },
-        batch_rows: 8192,
+        batch_size: BatchSize::fixed(8192),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "events".to_owned(),

@@ -15,6 +15,7 @@ use weir_service::units::{ByteSize, TimeSpan};
 use weir_service::{Overrides, Program, ServiceArgs};
 use weir_state::LocalCopies;
 use weir_state::spill::SpillDisk;
+use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{ClusterId, TaskManagerId};
 use weir_types::{Error, Result};
 
@@ -119,6 +120,9 @@ pub struct ExchangeConfig {
     pub channel_bytes: ByteSize,
     /// What a channel to another TaskManager may send ahead of its receiver.
     pub window: ByteSize,
+    /// Buffer debloating: the time in which the rows that are buffered between two subtasks should be consumed. Under backpressure,
+    /// batches and buffers shrink to meet it. Zero disables debloating.
+    pub debloat_target: TimeSpan,
     /// How long a channel that arrives waits for its subtask to be deployed here.
     pub deploy_timeout: TimeSpan,
     /// How long connecting to another TaskManager may take.
@@ -132,6 +136,7 @@ impl Default for ExchangeConfig {
             advertised_address: None,
             channel_bytes: ByteSize::mib(1),
             window: ByteSize::mib(2),
+            debloat_target: TimeSpan::secs(1),
             deploy_timeout: TimeSpan::secs(30),
             connect_timeout: TimeSpan::secs(5),
         }
@@ -143,6 +148,7 @@ impl ExchangeConfig {
     pub fn settings(&self) -> exchange::Settings {
         let Self { window, deploy_timeout, connect_timeout, .. } = self;
         exchange::Settings {
+            debloat: DebloatTarget::new(self.debloat_target.0),
             window_bytes: window.0,
             deploy_timeout: deploy_timeout.0,
             connect_timeout: connect_timeout.0,

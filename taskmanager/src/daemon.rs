@@ -183,6 +183,7 @@ pub async fn run(
         grants: grants.clone(),
         copies,
         channel_bytes: config.exchange.channel_bytes.as_usize(),
+        debloat: config.exchange.settings().debloat,
         events: event_sender,
         reports: report_sender,
     };

@@ -4,6 +4,7 @@
 
 use tokio::sync::mpsc;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::calc::Calc;
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
@@ -76,7 +77,7 @@ impl Reader {
             false => Some(Connectors.source(SourceContext {
                 spec: table.clone(),
                 splits,
-                batch_rows: BATCH_ROWS,
+                batch_size: BatchSize::fixed(BATCH_ROWS),
                 io: io.clone(),
                 store_address: store_address.clone(),
                 name: name.clone(),

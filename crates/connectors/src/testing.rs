@@ -7,11 +7,13 @@ use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow_schema::{Schema, SchemaRef};
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::Result;
 use weir_types::connector::ConnectorKind;
+use weir_types::debloat::DebloatTarget;
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::ids::{BarrierId, JobId, SnapshotId};
 use weir_types::snapshot::{Barrier, SnapshotKind, SplitPosition, StopMode};
@@ -74,7 +76,7 @@ impl Table {
                 watermark: None,
             },
             splits,
-            batch_rows,
+            batch_size: BatchSize::fixed(batch_rows),
             io: tokio::runtime::Handle::current(),
             store_address: self.store_address.clone(),
             name: "test".to_owned(),
@@ -118,6 +120,7 @@ impl Table {
             replaces_all,
             has_marker: self.has_marker,
             has_checkpoints: true,
+            debloat: DebloatTarget::OFF,
         })
     }
 }

@@ -1,9 +1,9 @@
 //! A queue between a sink on the compute thread and its output on the io runtime.
 //!
 //! What a sink queues is written in order; a preparation covers everything queued before it. The queue is bounded by
-//! [`Writer::ready`], which waits until the output has started, and while more than [`QUEUED_BYTES_MAX`] are in it: a chain asks before every step, so that
-//! at most one step's output comes on top. Dropping the writer stops the output where it is: a cancelled attempt writes
-//! nothing more.
+//! [`Writer::ready`], which waits until the output has started and the queue is within its limit. A chain asks before every step, so
+//! at most one step's output comes on top. The limit follows the output's throughput (see [`weir_types::debloat`]). Dropping the writer
+//! stops the output where it is: a cancelled attempt writes nothing more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,11 +14,13 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use weir_types::debloat::{DebloatTarget, Debloater};
 use weir_types::ids::BarrierId;
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
-/// Bytes that may wait to be written.
+/// The bytes that may wait to be written, for the slowest and for the fastest outputs.
+const QUEUED_BYTES_MIN: usize = 4 << 10;
 const QUEUED_BYTES_MAX: usize = 4 << 20;
 
 /// The number of prepared transactions that may wait for a snapshot to complete. Each failed snapshot adds one.
@@ -120,6 +122,7 @@ enum Command<P> {
 struct Shared {
     started: AtomicBool,
     queued_bytes: AtomicUsize,
+    debloater: Mutex<Debloater>,
     room: Notify,
     /// Set once, before the command channel closes.
     failure: Mutex<Option<Error>>,
@@ -134,9 +137,9 @@ pub(crate) struct Writer<P> {
 
 impl<P: Send + 'static> Writer<P> {
     /// Starts writing to `output` on `io`.
-    pub(crate) fn new(io: &Handle, output: impl Output<Piece = P>) -> Self {
+    pub(crate) fn new(io: &Handle, debloat: DebloatTarget, output: impl Output<Piece = P>) -> Self {
         let (commands, mut queue) = mpsc::unbounded_channel();
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared { debloater: Mutex::new(debloat.for_batches()), ..Shared::default() });
         let theirs = Arc::clone(&shared);
         let task = io.spawn(async move {
             if let Err(error) = drive(&mut queue, output, &theirs).await {
@@ -165,7 +168,8 @@ impl<P: Send + 'static> Writer<P> {
         loop {
             self.check()?;
             let started = self.shared.started.load(Ordering::Acquire);
-            if started && self.shared.queued_bytes.load(Ordering::Acquire) <= QUEUED_BYTES_MAX {
+            let limit = self.shared.debloater.lock().limit(QUEUED_BYTES_MIN, QUEUED_BYTES_MAX);
+            if started && self.shared.queued_bytes.load(Ordering::Acquire) <= limit {
                 return Ok(());
             }
             // A permit is kept for the next waiter, so that a notice between the check and the wait is not lost.
@@ -234,6 +238,7 @@ async fn drive<P>(
         match command {
             Command::Write { piece, bytes } => {
                 output.write(piece).await?;
+                shared.debloater.lock().record(bytes, Instant::now().into_std());
                 shared.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
                 shared.room.notify_one();
             }
@@ -300,7 +305,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_is_taken_before_the_output_has_started() {
         let (start, started) = oneshot::channel();
-        let writer = Writer::new(&Handle::current(), Late(started));
+        let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Late(started));
         let mut ready = Box::pin(writer.ready());
         assert!(futures::poll!(&mut ready).is_pending());
         start.send(()).unwrap();
@@ -330,7 +335,7 @@ mod tests {
     async fn a_full_queue_is_not_ready_until_something_was_written() {
         let (open, gate) = mpsc::channel(1);
         let written = Arc::new(AtomicUsize::new(0));
-        let writer = Writer::new(&Handle::current(), Gated { gate, written: Arc::clone(&written) });
+        let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Gated { gate, written: Arc::clone(&written) });
         writer.ready().await.unwrap();
         writer.write(7, QUEUED_BYTES_MAX + 1).unwrap();
         let mut ready = Box::pin(writer.ready());
@@ -342,9 +347,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_queue_of_an_output_without_measured_throughput_is_short() {
+        let (_open, gate) = mpsc::channel(1);
+        let target = DebloatTarget::new(std::time::Duration::from_secs(1));
+        let writer = Writer::new(&Handle::current(), target, Gated { gate, written: Arc::default() });
+        writer.write(1, QUEUED_BYTES_MIN).unwrap();
+        writer.ready().await.unwrap();
+        writer.write(1, 1).unwrap();
+        assert!(futures::poll!(Box::pin(writer.ready())).is_pending());
+    }
+
+    #[tokio::test]
     async fn a_failure_reaches_whoever_comes_next() {
         let (open, gate) = mpsc::channel(1);
-        let writer = Writer::new(&Handle::current(), Gated { gate, written: Arc::default() });
+        let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Gated { gate, written: Arc::default() });
         writer.write(1, 1).unwrap();
         open.send(Err(Error::internal("disk on fire"))).await.unwrap();
         let prepared = writer.prepare(BarrierId(1));
@@ -371,7 +387,7 @@ mod tests {
     async fn a_dropped_writer_writes_nothing_more() {
         let (open, gate) = mpsc::channel(1);
         let written = Arc::new(AtomicUsize::new(0));
-        let writer = Writer::new(&Handle::current(), Gated { gate, written: Arc::clone(&written) });
+        let writer = Writer::new(&Handle::current(), DebloatTarget::OFF, Gated { gate, written: Arc::clone(&written) });
         writer.write(1, 1).unwrap();
         drop(writer);
         // The gate's other end goes with the task.

@@ -135,6 +135,30 @@ impl Element {
     pub fn rows(batch: Batch, passed: Watermark) -> Self {
         if passed == Watermark::MIN { Self::Batch(batch) } else { Self::Late { batch, passed } }
     }
+
+    /// Returns the rows of a data element.
+    pub(crate) fn batch(&self) -> Option<&Batch> {
+        match self {
+            Self::Batch(batch) | Self::Late { batch, .. } => Some(batch),
+            _ => None,
+        }
+    }
+
+    /// Returns the rows of a data element.
+    pub(crate) fn batch_mut(&mut self) -> Option<&mut Batch> {
+        match self {
+            Self::Batch(batch) | Self::Late { batch, .. } => Some(batch),
+            _ => None,
+        }
+    }
+
+    /// Returns an element of other rows whose lateness is judged like that of this element's rows.
+    pub(crate) fn with_batch(&self, batch: Batch) -> Self {
+        match self {
+            Self::Late { passed, .. } => Self::Late { batch, passed: *passed },
+            _ => Self::Batch(batch),
+        }
+    }
 }
 
 impl Watermark {

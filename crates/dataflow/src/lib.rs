@@ -4,6 +4,7 @@
 //! - `operators`: what computes: filters, aggregates, joins, windows;
 //! - `runtime`: what drives them: chains, channels, gates, exchanges, subtasks.
 
+pub mod batch_size;
 pub mod clock;
 pub mod element;
 #[cfg(test)]

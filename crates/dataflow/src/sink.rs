@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
+use weir_types::debloat::DebloatTarget;
 use weir_types::graph::SinkSpec;
 use weir_types::ids::{BarrierId, JobId};
 use weir_types::snapshot::Barrier;
@@ -41,6 +42,8 @@ pub struct SinkContext {
     pub has_marker: bool,
     /// Whether the job takes periodic checkpoints. Without them, one transaction lasts until the job ends.
     pub has_checkpoints: bool,
+    /// Bounds the sink's buffers in time. A snapshot has to wait until they are flushed.
+    pub debloat: DebloatTarget,
 }
 
 /// Resolves when everything written before the barrier is durable, to what the snapshot must remember.

@@ -8,6 +8,7 @@ use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
+use crate::batch_size::BatchSize;
 use crate::warnings::SourceWarnings;
 
 /// What a source connector is built from.
@@ -17,8 +18,9 @@ pub struct SourceContext {
     pub spec: SourceSpec,
     /// The splits that this subtask reads, with the positions to start from.
     pub splits: Vec<SplitPosition>,
-    /// Rows per batch, at most.
-    pub batch_rows: usize,
+    /// The maximum number of records to read for one batch. It shrinks under backpressure, because a barrier has to wait until the
+    /// whole batch is processed.
+    pub batch_size: BatchSize,
     /// Where connectors run network and file work; the compute thread only decodes.
     pub io: tokio::runtime::Handle,
     /// The stream store.

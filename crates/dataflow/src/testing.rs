@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use weir_state::LocalCopies;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::Deployment;
 use weir_types::ids::{BarrierId, SubtaskId};
 use weir_types::snapshot::{Barrier, SplitPosition};
@@ -315,6 +316,7 @@ impl LocalJob {
                 copies: LocalCopies::none(),
                 metrics: Arc::clone(&metrics),
                 memory: Arc::clone(&memory),
+                debloat: DebloatTarget::OFF,
             });
             let running = subtask.await?.run();
             let task = match seed {

@@ -8,6 +8,7 @@ pub mod changelog;
 pub mod connector;
 pub mod control;
 pub mod copy;
+pub mod debloat;
 pub mod declared;
 pub mod deployment;
 pub mod error;

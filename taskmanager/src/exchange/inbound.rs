@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use tokio::sync::mpsc;
@@ -20,10 +20,12 @@ use weir_dataflow::memory::{MemoryAccount, MemoryBudget};
 use weir_net::NodeName;
 use weir_proto::pb::data::v1 as pb;
 use weir_proto::pb::data::v1::data_plane_server::DataPlane;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::{Code, Error, Result};
 
 use super::registry::{Registry, Target};
+use super::window::CreditWindow;
 use super::wire::{self, Assembler, Incoming};
 use super::{PROTOCOL_VERSION, schema};
 
@@ -31,12 +33,11 @@ use super::{PROTOCOL_VERSION, schema};
 const CHANNELS_MAX: usize = 65_536;
 /// Credit frames that may wait to be sent.
 const CREDIT_FRAMES_MAX: usize = 256;
-/// Credits are given back when the channel is empty, or so much of the window has been consumed.
-const WINDOW_PARTS: i64 = 8;
 
 pub(super) struct Service {
     pub(super) registry: Arc<Registry>,
     pub(super) window_bytes: u64,
+    pub(super) debloat: DebloatTarget,
     pub(super) deploy_timeout: Duration,
     pub(super) memory: Arc<MemoryBudget>,
     pub(super) runtime: tokio::runtime::Handle,
@@ -57,6 +58,7 @@ impl DataPlane for Service {
             credits,
             registry: self.registry.clone(),
             window_bytes: i64::try_from(self.window_bytes).unwrap_or(i64::MAX),
+            debloat: self.debloat,
             deploy_timeout: self.deploy_timeout,
             memory: self.memory.clone(),
             runtime: self.runtime.clone(),
@@ -77,6 +79,7 @@ struct PeerStream {
     credits: mpsc::Sender<Result<pb::CreditFrame, Status>>,
     registry: Arc<Registry>,
     window_bytes: i64,
+    debloat: DebloatTarget,
     deploy_timeout: Duration,
     memory: Arc<MemoryBudget>,
     runtime: tokio::runtime::Handle,
@@ -234,7 +237,7 @@ impl PeerStream {
             elements,
             credits: self.credits.clone(),
             registry: self.registry.clone(),
-            window_bytes: self.window_bytes,
+            window: CreditWindow::new(self.debloat, self.window_bytes),
             deploy_timeout: self.deploy_timeout,
             memory: self.memory.clone(),
         };
@@ -277,7 +280,7 @@ struct ChannelTask {
     elements: mpsc::Receiver<Incoming>,
     credits: mpsc::Sender<Result<pb::CreditFrame, Status>>,
     registry: Arc<Registry>,
-    window_bytes: i64,
+    window: CreditWindow,
     deploy_timeout: Duration,
     memory: Arc<MemoryBudget>,
 }
@@ -327,8 +330,7 @@ impl ChannelTask {
     }
 
     async fn forward(&mut self, target: &mut Target) -> Result<()> {
-        self.grant(self.window_bytes).await;
-        let mut consumed = 0;
+        self.grant().await;
         while let Some(element) = self.elements.recv().await {
             let cost = i64::try_from(element.cost()).unwrap_or(i64::MAX);
             let element = element.decode(&target.channel.schema)?;
@@ -339,16 +341,16 @@ impl ChannelTask {
             if is_end {
                 return Ok(());
             }
-            consumed += cost;
-            if self.elements.is_empty() || consumed >= self.window_bytes / WINDOW_PARTS {
-                self.grant(std::mem::take(&mut consumed)).await;
-            }
+            self.window.consume(cost, Instant::now());
+            self.grant().await;
         }
         let broken = self.lane.broken.get().map(|broken| broken.error.clone());
         Err(broken.unwrap_or_else(|| Error::internal("a channel ended without a reason")))
     }
 
-    async fn grant(&self, bytes: i64) {
+    /// Sends credits if the window has some to grant.
+    async fn grant(&mut self) {
+        let Some(bytes) = self.window.grant(self.elements.is_empty()) else { return };
         self.lane.credits.fetch_add(bytes, Ordering::Relaxed);
         self.answer(pb::credit_frame::Body::Bytes(bytes.unsigned_abs())).await;
     }

@@ -10,6 +10,7 @@ mod ipc;
 mod outbound;
 mod registry;
 mod schema;
+mod window;
 mod wire;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use weir_dataflow::memory::MemoryBudget;
 use weir_net::{Listener, Whom, grpc};
 use weir_proto::nodes::only;
 use weir_proto::pb::data::v1::data_plane_server::DataPlaneServer;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::ids::{Attempt, JobId, TaskManagerId};
 use weir_types::{Error, Result};
@@ -43,6 +45,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Settings {
     /// What one channel may send ahead of its receiving subtask; an element may begin while any of it is left.
     pub window_bytes: u64,
+    /// Shrinks the window of a channel whose receiver is slow.
+    pub debloat: DebloatTarget,
     /// How long an arriving channel waits for its receiving subtask to be deployed here.
     pub deploy_timeout: Duration,
     /// How long connecting to a peer may take.
@@ -134,6 +138,7 @@ impl DataPlane {
         let service = inbound::Service {
             registry: self.registry.clone(),
             window_bytes: self.settings.window_bytes,
+            debloat: self.settings.debloat,
             deploy_timeout: self.settings.deploy_timeout,
             memory: self.memory.clone(),
             runtime: self.runtime.clone(),

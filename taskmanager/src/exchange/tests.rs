@@ -73,7 +73,12 @@ impl Node {
         let (listener, address) = (port.listen().await.unwrap(), port.to_string());
         let id = TaskManagerId::new(name).unwrap();
         let memory = MemoryBudget::new(memory_budget);
-        let settings = Settings { window_bytes: WINDOW, deploy_timeout, connect_timeout: Duration::from_secs(60) };
+        let settings = Settings {
+            window_bytes: WINDOW,
+            debloat: DebloatTarget::OFF,
+            deploy_timeout,
+            connect_timeout: Duration::from_secs(60),
+        };
         let plane = Arc::new(DataPlane::new(id.clone(), settings, memory.clone(), Handle::current()));
         let shutdown = CancellationToken::new();
         let (server, token) = (plane.clone(), shutdown.clone());

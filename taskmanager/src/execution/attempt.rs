@@ -9,13 +9,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use weir_dataflow::ConnectorFactory;
-use weir_dataflow::channel::{ChannelReceiver, ChannelSender, channel};
+use weir_dataflow::channel::{ChannelReceiver, ChannelSender, debloated_channel};
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
 use weir_dataflow::plan::{Endpoint, Peer, SubtaskPlan, plan_subtasks};
 use weir_dataflow::subtask::{Control, Outcome, Subtask, SubtaskContext, SubtaskEvent};
 use weir_state::LocalCopies;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::{ChannelId, Deployment};
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::{OperatorUid, SubtaskId, TaskManagerId};
@@ -63,6 +64,8 @@ pub(crate) struct Host {
     pub(crate) copies: Arc<LocalCopies>,
     /// What a channel may hold.
     pub(crate) channel_bytes: usize,
+    /// Bounds batches and buffers in time.
+    pub(crate) debloat: DebloatTarget,
     /// Where events go.
     pub(crate) events: mpsc::Sender<TaskEvent>,
     /// Where subtasks' reports go.
@@ -85,6 +88,11 @@ pub(crate) struct Launched {
 }
 
 impl Host {
+    /// Creates a channel with this TaskManager's bounds.
+    fn channel(&self) -> (ChannelSender, ChannelReceiver) {
+        debloated_channel(self.channel_bytes, self.debloat, self.memory.clone())
+    }
+
     /// Starts what `deployment` places here, but for subtasks that run already.
     ///
     /// # Errors
@@ -142,6 +150,7 @@ impl Host {
             copies: self.copies.clone(),
             metrics: metrics.clone(),
             memory: self.memory.clone(),
+            debloat: self.debloat,
         };
         // Whoever reports the end takes it.
         let end = Arc::new(Mutex::new(Some(id)));
@@ -202,6 +211,7 @@ struct Parts {
     copies: Arc<LocalCopies>,
     metrics: Arc<SubtaskMetrics>,
     memory: Arc<MemoryBudget>,
+    debloat: DebloatTarget,
 }
 
 async fn run(
@@ -210,7 +220,7 @@ async fn run(
     events: mpsc::Sender<TaskEvent>,
     cancelled: CancellationToken,
 ) -> Result<Outcome> {
-    let Parts { plan, inputs, outputs, control, reports, io, files, grants, copies, metrics, memory } = parts;
+    let Parts { plan, inputs, outputs, control, reports, io, files, grants, copies, metrics, memory, debloat } = parts;
     let id = plan.id.clone();
     let context = SubtaskContext {
         plan,
@@ -225,6 +235,7 @@ async fn run(
         copies,
         metrics,
         memory,
+        debloat,
     };
     let ready = async {
         let mut subtask = Subtask::build(context).await?;
@@ -279,7 +290,7 @@ impl Wiring<'_> {
                     receiver.or_else(|| kept.1.take())
                 }
                 Peer::Remote { .. } => {
-                    let (sender, receiver) = channel(self.host.channel_bytes, self.host.memory.clone());
+                    let (sender, receiver) = self.host.channel();
                     self.host.data_plane.receive(channel_of(id, &plan.graph, cancelled)?, sender)?;
                     Some(receiver)
                 }
@@ -303,7 +314,7 @@ impl Wiring<'_> {
                     sender.or_else(|| kept.0.take())
                 }
                 Peer::Remote { task_manager, data_address } => {
-                    let (sender, receiver) = channel(self.host.channel_bytes, self.host.memory.clone());
+                    let (sender, receiver) = self.host.channel();
                     let peer = exchange::Peer { task_manager: task_manager.clone(), address: data_address.clone() };
                     self.host.data_plane.send(&peer, channel_of(id, &plan.graph, cancelled)?, receiver)?;
                     Some(sender)
@@ -320,7 +331,7 @@ impl Wiring<'_> {
         if self.ends.contains_key(id) {
             return (None, None);
         }
-        let (sender, receiver) = channel(self.host.channel_bytes, self.host.memory.clone());
+        let (sender, receiver) = self.host.channel();
         (Some(sender), Some(receiver))
     }
 }

@@ -14,6 +14,7 @@ use arrow_schema::{ArrowError, SchemaRef};
 use async_trait::async_trait;
 use weir_connector_kinds::datagen::values::{self, Columns};
 use weir_connector_kinds::generated::{RowShare, rows_per_second};
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::{Error, Result};
 
@@ -41,14 +42,15 @@ struct DatagenSource {
     splits: Splits<RowShare>,
     /// Rows a second.
     rate: u64,
-    /// Rows of a batch.
+    /// The number of rows that fit into the bytes of a batch.
     rows_max: u64,
+    batch_size: BatchSize,
     rows: Rows,
 }
 
 impl DatagenSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, .. } = context;
         let rate = rows_per_second(&spec.connector).map_err(|refusal| *refusal.error)?;
         let end = values::rows(&spec.connector)?;
         let split = |position: &weir_types::snapshot::SplitPosition| {
@@ -69,7 +71,8 @@ impl DatagenSource {
             columns,
             splits: Splits::new(splits, count, Some(rate), io),
             rate,
-            rows_max: (BATCH_BYTES / row_bytes).min(batch_rows as u64).max(1),
+            rows_max: (BATCH_BYTES / row_bytes).max(1),
+            batch_size,
             rows: Rows::default(),
         })
     }
@@ -77,7 +80,8 @@ impl DatagenSource {
     /// The next batch of a split, of rows before its position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let split = &mut self.splits.all[index];
-        let next = limit.min(split.position.saturating_add(self.rows_max));
+        let rows_max = self.rows_max.min(self.batch_size.rows() as u64);
+        let next = limit.min(split.position.saturating_add(rows_max));
         let Rows { numbers, due_ms } = &mut self.rows;
         numbers.clear();
         numbers.extend((split.position..next).map(|position| split.share.row_number(position)));

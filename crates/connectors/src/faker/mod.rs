@@ -14,6 +14,7 @@ use arrow_schema::{ArrowError, SchemaRef};
 use async_trait::async_trait;
 use weir_connector_kinds::faker::{Values, rows};
 use weir_connector_kinds::generated::{RowShare, rows_per_second};
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::{Error, Result};
 
@@ -38,12 +39,12 @@ struct FakerSource {
     splits: Splits<RowShare>,
     /// Rows a second.
     rate: u64,
-    batch_rows: u64,
+    batch_size: BatchSize,
 }
 
 impl FakerSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, .. } = context;
         let table = &spec.connector;
         let (rate, end) = (rows_per_second(table).map_err(|refusal| *refusal.error)?, rows(table)?);
         let split = |position: &weir_types::snapshot::SplitPosition| {
@@ -62,14 +63,14 @@ impl FakerSource {
             schema: Arc::clone(&spec.scan_schema),
             splits: Splits::new(splits, count, Some(rate), io),
             rate,
-            batch_rows: batch_rows.max(1) as u64,
+            batch_size,
         })
     }
 
     /// The next batch of a split, of rows before its position `limit`.
     fn generate(&mut self, index: usize, limit: u64) -> Result<SourceEvent> {
         let Split { share, position, .. } = self.splits.all[index];
-        let next = limit.min(position.saturating_add(self.batch_rows));
+        let next = limit.min(position.saturating_add(self.batch_size.rows() as u64));
         let since = i64::try_from(share.since.0).unwrap_or(i64::MAX);
         let seed = |number: u64| Seed { number, due_ms: since.saturating_add(elapsed_ms(number, self.rate)) };
         let seeds: Vec<Seed> = (position..next).map(|position| seed(share.row_number(position))).collect();

@@ -4,6 +4,7 @@
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
+use weir_dataflow::batch_size::BatchSize;
 use weir_types::{Code, Error, Result};
 
 use super::lines::{CHUNK_BYTES, Chunk};
@@ -15,7 +16,7 @@ use crate::format::avro::container::Blocks;
 pub(super) fn read_blocks(
     path: &Path,
     (from, end): (u64, Option<u64>),
-    records_max: usize,
+    batch_size: &BatchSize,
     take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
     let in_file = |error| in_file(path, error);
@@ -32,7 +33,7 @@ pub(super) fn read_blocks(
         chunk.records.push((start, chunk.bytes.len(), block.at));
         chunk.next = Some(blocks.position());
         records += block.records;
-        if chunk.bytes.len() >= CHUNK_BYTES || records >= records_max as u64 {
+        if chunk.bytes.len() >= CHUNK_BYTES || records >= batch_size.rows() as u64 {
             records = 0;
             if !take(std::mem::take(&mut chunk)) {
                 return Ok(());
@@ -47,7 +48,12 @@ pub(super) fn read_blocks(
 }
 
 /// Reads records that come behind their lengths, but for the first `skip` ones.
-pub(super) fn read_delimited(path: &Path, skip: u64, records_max: usize, take: impl Fn(Chunk) -> bool) -> Result<()> {
+pub(super) fn read_delimited(
+    path: &Path,
+    skip: u64,
+    batch_size: &BatchSize,
+    take: impl Fn(Chunk) -> bool,
+) -> Result<()> {
     let mut input = BufReader::with_capacity(256 << 10, input::unpacked(path)?);
     let (mut chunk, mut number) = (Chunk::default(), 0_u64);
     let failed = |number: u64, error: &io::Error| match error.kind() {
@@ -69,7 +75,7 @@ pub(super) fn read_delimited(path: &Path, skip: u64, records_max: usize, take: i
         } else {
             chunk.bytes.truncate(start);
         }
-        let is_full = chunk.bytes.len() >= CHUNK_BYTES || chunk.records.len() >= records_max;
+        let is_full = chunk.bytes.len() >= CHUNK_BYTES || chunk.records.len() >= batch_size.rows();
         if (is_full || !read) && !chunk.records.is_empty() && !take(std::mem::take(&mut chunk)) {
             return Ok(());
         }

@@ -54,7 +54,7 @@ impl FilesystemSink {
             stored,
             encoder,
             watermark: Watermark::MIN,
-            writer: Writer::new(&context.io, Blocking::new(files)),
+            writer: Writer::new(&context.io, context.debloat, Blocking::new(files)),
         })
     }
 

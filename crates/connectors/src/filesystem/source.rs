@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 use weir_connector_control::bounds::Bounds;
 use weir_connector_kinds::filesystem as kind;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::ConnectorSpec;
@@ -46,7 +47,7 @@ pub(super) struct FilesystemSource {
     io: Handle,
     metadata: Metadata,
     layout: Layout,
-    batch_rows: usize,
+    batch_size: BatchSize,
     /// Files may still come.
     is_monitored: bool,
     files: Vec<SplitFile>,
@@ -97,7 +98,7 @@ enum Read {
 
 impl FilesystemSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, .. } = context;
         let layout = Layout::new(&spec.scan_schema, &spec.metadata);
         let files = splits.iter().map(SplitFile::new).collect::<Result<Vec<_>>>()?;
         let reading = Reading::new(&spec.connector, layout.physical.fields().len())?;
@@ -118,7 +119,7 @@ impl FilesystemSource {
             table: spec.table,
             connector: spec.connector,
             layout,
-            batch_rows: batch_rows.max(1),
+            batch_size,
             current: None,
             skipped: 0,
             warnings: SourceWarnings::default(),
@@ -135,7 +136,9 @@ impl FilesystemSource {
             // Without a sender, it is at its end.
             return Ok(Open { split, path, chunks, chunk: None });
         }
-        let (theirs, position, end, records_max) = (path.clone(), file.position, file.end, self.batch_rows);
+        let theirs = path.clone();
+        let SplitFile { position, end, .. } = *file;
+        let batch_size = self.batch_size.clone();
         let (reading, columns) = (self.reading, Arc::clone(&self.layout.physical));
         let (connector, io) = (self.connector.clone(), self.io.clone());
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
@@ -151,14 +154,14 @@ impl FilesystemSource {
                         Texts { framing, header, columns: names, decoder }.read(
                             &theirs,
                             position,
-                            records_max,
+                            &batch_size,
                             take_rows,
                         )
                     })
                 }
-                Reading::Blocks => binary::read_blocks(&theirs, (position, end), records_max, take),
-                Reading::Delimited => binary::read_delimited(&theirs, position, records_max, take),
-                Reading::RowGroups => read_parquet(&theirs, columns, position, records_max, take_rows),
+                Reading::Blocks => binary::read_blocks(&theirs, (position, end), &batch_size, take),
+                Reading::Delimited => binary::read_delimited(&theirs, position, &batch_size, take),
+                Reading::RowGroups => read_parquet(&theirs, columns, position, &batch_size, take_rows),
             });
             let read = match read {
                 Err(missing) if may_be_gone && missing.code == Code::NotFound => {
@@ -286,11 +289,12 @@ fn read_parquet(
     path: &Path,
     columns: SchemaRef,
     skip: u64,
-    rows_max: usize,
+    batch_size: &BatchSize,
     take: impl Fn(Decoded, usize) -> bool,
 ) -> Result<()> {
     let in_file = |error| in_file(path, error);
-    let mut reader = parquet::read::Reader::open(input::file(path)?, columns, skip, rows_max).map_err(in_file)?;
+    let mut reader =
+        parquet::read::Reader::open(input::file(path)?, columns, skip, batch_size.rows_max()).map_err(in_file)?;
     let mut warnings = Vec::new();
     if !reader.missing_columns().is_empty() {
         let location = format!("{} lacks {}", path.display(), reader.missing_columns().join(", "));
@@ -299,11 +303,17 @@ fn read_parquet(
             location,
         });
     }
-    while let Some(rows) = reader.next().map_err(in_file)? {
-        let count = rows.num_rows();
-        let warnings = std::mem::take(&mut warnings);
-        if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0, warnings }, count) {
-            break;
+    while let Some(decoded) = reader.next().map_err(in_file)? {
+        // The reader's batch size is fixed when the file is opened.
+        let mut start = 0;
+        while start < decoded.num_rows() {
+            let count = batch_size.rows().min(decoded.num_rows() - start);
+            let rows = decoded.slice(start, count);
+            start += count;
+            let warnings = std::mem::take(&mut warnings);
+            if !take(Decoded { rows, ops: None, records: None, skipped: 0, misfits: 0, warnings }, count) {
+                return Ok(());
+            }
         }
     }
     Ok(())

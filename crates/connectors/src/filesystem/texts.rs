@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use weir_dataflow::batch_size::BatchSize;
 use weir_types::Result;
 
 use super::lines::{CHUNK_BYTES, Framing, RecordReader};
@@ -32,15 +33,16 @@ impl Texts {
         mut self,
         path: &Path,
         skip: u64,
-        records_max: usize,
+        batch_size: &BatchSize,
         take: impl Fn(Decoded, usize) -> bool,
     ) -> Result<()> {
         let in_file = |error| in_file(path, error);
         let mut reader = RecordReader::new(input::open(path)?, self.framing, 0);
         let mut warning = self.skip_header(&mut reader, path).map_err(in_file)?;
         reader.pass(skip);
-        let records_max = records_max.min(VALUES_MAX / self.columns.len().max(1)).max(1);
+        let records_in_memory = (VALUES_MAX / self.columns.len().max(1)).max(1);
         loop {
+            let records_max = batch_size.rows().min(records_in_memory);
             let (mut records, mut bytes) = (0, 0);
             while records < records_max
                 && bytes < CHUNK_BYTES

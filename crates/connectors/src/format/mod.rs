@@ -30,6 +30,7 @@ use arrow::array::RecordBatch;
 use arrow_schema::{DataType, SchemaRef};
 use async_trait::async_trait;
 use tokio::runtime::Handle;
+use weir_dataflow::element::Batch;
 use weir_types::connector::DEBEZIUM_JSON;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -184,7 +185,7 @@ pub(crate) struct Records {
 impl Records {
     /// The memory that they take.
     pub(crate) fn size(&self) -> usize {
-        self.bytes.len() + self.batches.iter().map(RecordBatch::get_array_memory_size).sum::<usize>()
+        self.bytes.len() + self.batches.iter().map(|rows| Batch::inserts(rows.clone()).bytes()).sum::<usize>()
     }
 
     /// Each of them.

@@ -21,6 +21,7 @@ use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_kafka_client::{Client, Config, NewRecord, Producer, partition_of};
 use weir_types::backoff::Backoff;
 use weir_types::connector::KEY_FIELDS;
+use weir_types::debloat::DebloatTarget;
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::BarrierId;
 use weir_types::output::{END_OF_INPUT, EXACTLY_ONCE};
@@ -98,6 +99,7 @@ impl KafkaSink {
                 let family = family(connector, &context.job, &context.uid);
                 Transactions::new(family, context)
             }),
+            debloat: context.debloat,
             producer: None,
         };
         let placed_by = if written.says_changes() && keys.is_empty() { spec.primary_key.clone() } else { Vec::new() };
@@ -115,7 +117,7 @@ impl KafkaSink {
             topic: metadata("topic").filter(|_| output.to.topics.only().is_none()),
             time: metadata("timestamp"),
             headers: metadata("headers"),
-            writer: Writer::new(&context.io, output),
+            writer: Writer::new(&context.io, context.debloat, output),
         })
     }
 
@@ -255,6 +257,7 @@ struct Sender {
     transactions: Option<Transactions>,
     /// Upserts that wait, if they do.
     newest: Option<Newest>,
+    debloat: DebloatTarget,
     producer: Option<Producer>,
 }
 
@@ -360,12 +363,14 @@ impl Output for Sender {
 
     async fn start(&mut self) -> Result<()> {
         let mut backoff = Backoff::default();
-        self.producer = Some(loop {
+        let producer = loop {
             match Producer::open(&self.client).await {
                 Err(error) if error.code.is_retryable() => pause(&mut backoff, &error).await,
                 opened => break opened?,
             }
-        });
+        };
+        producer.debloat(self.debloat);
+        self.producer = Some(producer);
         Ok(())
     }
 

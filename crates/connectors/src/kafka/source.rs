@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 use weir_connector_kinds::kafka as kind;
 use weir_connector_kinds::kafka::positions::parse_split;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Position, TopicPartition};
@@ -29,7 +30,7 @@ const QUEUED_BYTES_MAX: usize = 4 << 20;
 pub(super) struct KafkaSource {
     table: String,
     rows: Rows,
-    batch_rows: usize,
+    batch_size: BatchSize,
     splits: Vec<Split>,
     awaits_splits: bool,
     assignments: mpsc::UnboundedSender<Assignment>,
@@ -148,7 +149,7 @@ fn signed(offset: u64) -> Result<i64> {
 
 impl KafkaSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, .. } = context;
         let rows = Rows::new(&spec, &io)?;
         let splits = splits.iter().map(|split| Split::new(split, &spec.table)).collect::<Result<Vec<_>>>()?;
         let warnings = rows.warnings.clone();
@@ -164,7 +165,7 @@ impl KafkaSource {
         });
         Ok(Self {
             rows,
-            batch_rows: batch_rows.max(1),
+            batch_size,
             splits,
             awaits_splits: kind::discovery_interval(&spec.connector)?.is_some(),
             table: spec.table,
@@ -214,7 +215,7 @@ impl KafkaSource {
     /// The next records of a split as rows. Nothing is taken before it is done, so that it may be cancelled.
     async fn read(&mut self, index: usize) -> Result<SourceEvent> {
         let split = &mut self.splits[index];
-        let (items, next) = gather(&split.queue, self.batch_rows, split.end);
+        let (items, next) = gather(&split.queue, self.batch_size.rows(), split.end);
         let Read { rows, ops, skipped } = self.rows.decode(&items).await?;
         let count = items.len();
         if skipped > 0 {

@@ -19,6 +19,7 @@ use arrow::array::{Array, BooleanArray, RecordBatch, StructArray};
 use arrow_schema::{DataType, Field as ArrowField, Fields, Schema, SchemaRef};
 use async_trait::async_trait;
 use weir_connector_kinds::nexmark::NexmarkSplit;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_types::{Error, Result};
 
@@ -61,13 +62,13 @@ struct NexmarkSource {
     full: Option<Scan>,
     scan_schema: SchemaRef,
     splits: Splits<NexmarkSplit>,
-    batch_rows: usize,
+    batch_size: BatchSize,
     runs: Runs,
 }
 
 impl NexmarkSource {
     fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, .. } = context;
         let config = Config::new(&spec.connector)?;
         let events = spec.connector.integer("events.num", 0)?;
         let split = |position: &weir_types::snapshot::SplitPosition| {
@@ -76,9 +77,7 @@ impl NexmarkSource {
         };
         let splits = splits.iter().map(split).collect::<Result<Vec<_>>>()?;
         let count = splits.first().map_or(1, |split| split.share.count);
-        if batch_rows == 0 {
-            return Err(Error::internal("a source was built for batches of no rows"));
-        }
+        let batch_rows = batch_size.rows_max();
         let scan = Scan::new(Arc::clone(&spec.scan_schema), &spec.pushed_filters, batch_rows)?;
         let is_full = spec.scan_schema.fields() == schema().fields() && scan.kinds == Kinds::ALL;
         let full = if config.push_down || is_full { None } else { Some(Scan::new(schema(), &[], batch_rows)?) };
@@ -88,7 +87,7 @@ impl NexmarkSource {
             generator: Generator::new(config),
             full,
             scan_schema: spec.scan_schema,
-            batch_rows,
+            batch_size,
             runs: Runs::default(),
         })
     }
@@ -98,7 +97,7 @@ impl NexmarkSource {
         let Split { share, position, .. } = self.splits.all[index];
         let kinds = if self.full.is_some() { Kinds::ALL } else { self.scan.kinds };
         let epochs = self.generator.config.epochs;
-        let next = epochs.select(share, kinds, position, limit, self.batch_rows, &mut self.runs);
+        let next = epochs.select(share, kinds, position, limit, self.batch_size.rows(), &mut self.runs);
         let rows = match &self.full {
             None => self.scan.batch(&self.generator, &self.runs)?,
             Some(full) => self.cut(&full.batch(&self.generator, &self.runs)?)?,

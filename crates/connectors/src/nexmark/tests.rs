@@ -8,6 +8,7 @@ use arrow::compute::{concat_batches, filter_record_batch};
 use arrow::datatypes::{Int32Type, Int64Type, TimestampMillisecondType};
 use proptest::prelude::*;
 use weir_connector_kinds::nexmark::KIND;
+use weir_dataflow::batch_size::BatchSize;
 use weir_types::graph::{ConnectorSpec, PushedFilter, SourceSpec};
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::SplitPosition;
@@ -43,7 +44,7 @@ fn source(spec: &SourceSpec, splits: Vec<SplitPosition>, batch_rows: usize) -> R
     NexmarkSource::new(SourceContext {
         spec: spec.clone(),
         splits,
-        batch_rows,
+        batch_size: BatchSize::fixed(batch_rows),
         io: tokio::runtime::Handle::current(),
         store_address: Default::default(),
         name: "test".to_owned(),

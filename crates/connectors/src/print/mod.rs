@@ -62,7 +62,7 @@ impl PrintSink {
         let identifier = context.spec.connector.text(IDENTIFIER).unwrap_or_default();
         Self {
             prefix: prefix(identifier, context.subtask, context.parallelism),
-            writer: Writer::new(&context.io, Blocking::new(StandardOutput)),
+            writer: Writer::new(&context.io, context.debloat, Blocking::new(StandardOutput)),
         }
     }
 }

@@ -21,6 +21,7 @@ use weir_dataflow::element::Batch;
 use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_store_client::arrow_block::{encode_batch, encode_schema};
 use weir_store_client::{Producer, ProducerOptions, StoreClient, partition_of, patiently};
+use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{BarrierId, Epoch, PartitionId, ProducerId};
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::Barrier;
@@ -110,6 +111,7 @@ impl StreamSink {
                 .transpose()?,
             epoch: Epoch(u64::from(context.attempt)),
             exactly_once: is_exactly_once(&spec.connector),
+            debloat: context.debloat,
             open: None,
             turn: context.subtask,
         };
@@ -122,7 +124,7 @@ impl StreamSink {
             encoder: (format == RecordFormat::Bytes)
                 .then(|| format::encoder(&spec.connector, &layout.physical, &context.io))
                 .transpose()?,
-            writer: Writer::new(&context.io, output),
+            writer: Writer::new(&context.io, context.debloat, output),
         })
     }
 }
@@ -162,7 +164,7 @@ impl Sink for StreamSink {
                 (Rows::Records(records), bytes)
             }
             None => {
-                let bytes = values.get_array_memory_size();
+                let bytes = Batch::inserts(values.clone()).bytes();
                 (Rows::Arrow(values), bytes)
             }
         };
@@ -207,6 +209,7 @@ struct Appender {
     family: Option<ProducerId>,
     epoch: Epoch,
     exactly_once: bool,
+    debloat: DebloatTarget,
     open: Option<Opened>,
     /// The partition that Arrow rows without keys go to next.
     turn: u32,
@@ -223,6 +226,7 @@ impl Appender {
     async fn open(&self) -> Result<Opened> {
         let client = StoreClient::of(&self.address)?;
         let producer = patiently(&self.stream, || self.try_open(&client)).await?;
+        producer.debloat(self.debloat);
         let new = || Transactions::new(client, self.stream.clone(), self.producer.clone(), self.epoch);
         Ok(Opened { producer, transactions: self.exactly_once.then(new) })
     }

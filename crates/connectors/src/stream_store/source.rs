@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use tokio::sync::mpsc;
 use tracing::warn;
 use weir_connector_kinds::stream_store::stream;
+use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_store_client::Record;
@@ -41,7 +42,7 @@ pub(super) struct StreamSource {
     decoder: Decoder,
     /// For a table of upserts.
     deletes: Option<Deletes>,
-    batch_rows: usize,
+    batch_size: BatchSize,
     partitions: Vec<Partition>,
     blocks: mpsc::Receiver<Result<Arrived>>,
     queued_bytes: usize,
@@ -109,7 +110,7 @@ enum Arrived {
 
 impl StreamSource {
     pub(super) fn new(context: SourceContext) -> Result<Self> {
-        let SourceContext { spec, splits, batch_rows, io, store_address, .. } = context;
+        let SourceContext { spec, splits, batch_size, io, store_address, .. } = context;
         let stream = stream(&spec.connector)?;
         let format = stored(&spec.connector);
         let isolation = isolation(&spec.connector)?;
@@ -155,7 +156,7 @@ impl StreamSource {
             stream,
             layout,
             decoder,
-            batch_rows: batch_rows.max(1),
+            batch_size,
             partitions,
             blocks,
             queued_bytes: 0,
@@ -219,7 +220,7 @@ impl StreamSource {
         let first = partition.queue.front().map_or(partition.position, Queued::next);
         let (count, (rows, ops)) = match &mut self.decoder {
             Decoder::Records(decoder) => {
-                let records = gather(&partition.queue, self.batch_rows)?;
+                let records = gather(&partition.queue, self.batch_size.rows())?;
                 let deletes = self.deletes.as_ref().map(|deletes| deletes.rows(&records)).unwrap_or_default();
                 let values = records.iter().enumerate();
                 let values = values.map(|(index, record)| deletes.get(&index).map_or(record.value, Vec::as_slice));
@@ -242,7 +243,7 @@ impl StreamSource {
             }
             Decoder::Arrow(None) => return Err(Error::internal("rows came before their schema")),
             Decoder::Arrow(Some((schema, places))) => {
-                let rows = gather_rows(&mut partition.queue, self.batch_rows, schema, places)?;
+                let rows = gather_rows(&mut partition.queue, self.batch_size.rows(), schema, places)?;
                 let count = rows.num_rows();
                 let records = vec![Record { key: None, value: &[], event_time_ms: None }; count];
                 let id = partition.id;

@@ -22,6 +22,10 @@ use super::{
 /// Requests that may wait for their turn.
 const QUEUE_MAX: usize = 64;
 
+/// A stop waits this long for a periodic checkpoint, counted from the checkpoint's start, and then cancels it. Most checkpoints
+/// complete sooner, and cancelling them would only leave failed entries in the job's history.
+const STOP_PATIENCE_MS: u64 = 1000;
+
 /// Decides about the snapshots of one job.
 #[derive(Debug)]
 pub struct Coordinator {
@@ -102,11 +106,7 @@ impl Coordinator {
             Event::Reserved(snapshot, result) => self.reserved(now, &snapshot, result, &mut out),
             Event::Cancelled(snapshot) => {
                 let error = Error::new(Code::Cancelled, format!("snapshot {snapshot} was cancelled"));
-                if self.give_up(Some(&snapshot), error, &mut out)
-                    && let Some(flight) = self.in_flight_as(&snapshot)
-                {
-                    flight.excused = true;
-                }
+                self.cancel(Some(&snapshot), error, &mut out);
             }
             Event::Interrupted(error) => {
                 if let Some(flight) = self.in_flight.as_mut().filter(|it| matches!(it.phase, Phase::Aligning)) {
@@ -146,6 +146,7 @@ impl Coordinator {
             Event::Aborted(snapshot) => self.aborted(now, &snapshot, &mut out),
             Event::Tick => self.tick(now, &mut out),
         }
+        self.preempt_for_stop(now, &mut out);
         self.start_next(now, &mut out);
         out
     }
@@ -158,7 +159,7 @@ impl Coordinator {
         };
         let refused_at = self.queue.iter().map(|waiting| waiting.until).filter(|_| self.running.is_none());
         let overdue_at = self.queue.iter().filter_map(|waiting| waiting.expires);
-        refused_at.chain(overdue_at).chain(next).min()
+        refused_at.chain(overdue_at).chain(next).chain(self.preemption_due()).min()
     }
 
     /// Whether an attempt runs, as far as is known.
@@ -534,6 +535,31 @@ impl Coordinator {
         if flight.next_deadline().is_some_and(|at| at <= now) {
             self.asking.extend(flight.asks_groups());
             flight.expire(now, &missing, out);
+        }
+    }
+
+    /// Returns when the periodic checkpoint in flight is cancelled in favour of a waiting stop.
+    fn preemption_due(&self) -> Option<Millis> {
+        let flight = self.in_flight.as_ref().filter(|flight| flight.can_be_given_up())?;
+        let Reservation { trigger, triggered_at_ms, .. } = flight.reservation;
+        let is_stop_waiting = self.waiting().any(|request| matches!(request.trigger, Trigger::Stop(_)));
+        (is_stop_waiting && trigger == Trigger::Periodic).then(|| Millis(triggered_at_ms).plus(STOP_PATIENCE_MS))
+    }
+
+    /// The savepoint of a stop supersedes a periodic checkpoint, so the stop does not queue behind a slow one.
+    fn preempt_for_stop(&mut self, now: Millis, out: &mut Vec<Action>) {
+        if self.preemption_due().is_some_and(|due| due <= now) {
+            let error = Error::new(Code::Cancelled, "the checkpoint was cancelled because the job is being stopped");
+            self.cancel(None, error, out);
+        }
+    }
+
+    /// Gives up the snapshot in flight without counting it as a failure of the job.
+    fn cancel(&mut self, only: Option<&SnapshotId>, error: Error, out: &mut Vec<Action>) {
+        if self.give_up(only, error, out)
+            && let Some(flight) = &mut self.in_flight
+        {
+            flight.excused = true;
         }
     }
 

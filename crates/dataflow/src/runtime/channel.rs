@@ -5,6 +5,8 @@
 //! its operator chain emits and then waits for room, so a channel holds at most its bound plus one step's output.
 //! Control elements cost no bytes; watermarks that meet in the queue are merged into the later one, and the number of
 //! control elements is bounded too.
+//!
+//! A debloated channel is also bounded in rows, by its receiver's throughput, and it delivers a larger batch in several slices.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -12,9 +14,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
+use tokio::time::Instant;
+use weir_types::debloat::DebloatTarget;
 use weir_types::{Error, Result};
 
-use crate::element::Element;
+use crate::batch_size::{BatchSize, BatchSizer};
+use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
 
 /// What a batch costs at least, so that many tiny ones are bounded as well.
@@ -23,12 +28,26 @@ const BATCH_BYTES_MIN: usize = 256;
 /// How many control elements may wait.
 const CONTROLS_MAX: usize = 64;
 
-/// A channel that has room as long as it holds less than `bytes_max`.
+/// Creates a channel that has room as long as it holds less than `bytes_max`.
 pub fn channel(bytes_max: usize, memory: Arc<MemoryBudget>) -> (ChannelSender, ChannelReceiver) {
+    debloated_channel(bytes_max, DebloatTarget::OFF, memory)
+}
+
+/// Creates a channel that has room as long as it holds less than `bytes_max`, and fewer rows than its receiver takes in a short time.
+pub fn debloated_channel(
+    bytes_max: usize,
+    target: DebloatTarget,
+    memory: Arc<MemoryBudget>,
+) -> (ChannelSender, ChannelReceiver) {
+    let sizer = BatchSizer::new(target, usize::MAX, 1);
     let shared = Arc::new(Shared {
+        batch_size: sizer.size().clone(),
         queue: Mutex::new(Queue {
             elements: VecDeque::new(),
             bytes: 0,
+            rows: 0,
+            sizer,
+            is_head_sliced: false,
             controls: 0,
             tail: Tail::Open,
             receiver_gone: None,
@@ -46,16 +65,38 @@ struct Shared {
     sender: AtomicWaker,
     receiver: AtomicWaker,
     bytes_max: usize,
+    batch_size: BatchSize,
     memory: Arc<MemoryBudget>,
 }
 
 struct Queue {
     elements: VecDeque<(Element, usize)>,
     bytes: usize,
+    rows: usize,
+    sizer: BatchSizer,
+    /// Whether the first element is the rest of a batch whose first rows were delivered.
+    is_head_sliced: bool,
     controls: usize,
     tail: Tail,
     /// Why nobody receives any more.
     receiver_gone: Option<Error>,
+}
+
+/// An element that has left the queue.
+struct Popped {
+    element: Element,
+    cost: usize,
+    is_slice: bool,
+}
+
+impl Popped {
+    /// A slice is compacted, because its string views would keep the bytes of the whole batch alive and send them over the network.
+    fn into_element(mut self) -> Result<Element> {
+        if let Some(batch) = self.element.batch_mut().filter(|_| self.is_slice) {
+            *batch = batch.clone().compact()?;
+        }
+        Ok(self.element)
+    }
 }
 
 /// What follows the queued elements.
@@ -73,7 +114,7 @@ impl Shared {
 
 impl Queue {
     fn has_room(&self, bytes_max: usize) -> bool {
-        self.bytes < bytes_max && self.controls < CONTROLS_MAX
+        self.bytes < bytes_max && self.rows < self.sizer.size().rows() && self.controls < CONTROLS_MAX
     }
 
     fn push(&mut self, element: Element, cost: usize) -> Result<()> {
@@ -91,9 +132,33 @@ impl Queue {
                 self.controls += 1;
             }
             self.bytes += cost;
+            self.rows += element.batch().map_or(0, Batch::len);
             self.elements.push_back((element, cost));
         }
         Ok(())
+    }
+
+    /// Removes the next element, or the first rows of a batch that exceeds the current batch size.
+    fn pop(&mut self) -> Option<Popped> {
+        let (mut element, mut cost) = self.elements.pop_front()?;
+        let Some(batch) = element.batch_mut() else {
+            self.controls -= 1;
+            return Some(Popped { element, cost, is_slice: false });
+        };
+        let whole_rows = batch.len();
+        let rows = whole_rows.min(self.sizer.size().rows());
+        let is_slice = std::mem::replace(&mut self.is_head_sliced, rows < whole_rows) || rows < whole_rows;
+        if rows < whole_rows {
+            let rest = batch.slice(rows, whole_rows - rows);
+            *batch = batch.slice(0, rows);
+            let rest_cost = cost - cost * rows / whole_rows;
+            cost -= rest_cost;
+            self.elements.push_front((element.with_batch(rest), rest_cost));
+        }
+        self.bytes -= cost;
+        self.rows -= rows;
+        self.sizer.record(rows, cost, Instant::now());
+        Some(Popped { element, cost, is_slice })
     }
 
     /// Merges event-time signals that would stand side by side; returns what is left to queue.
@@ -110,10 +175,7 @@ impl Queue {
 }
 
 fn cost(element: &Element) -> usize {
-    match element {
-        Element::Batch(batch) | Element::Late { batch, .. } => batch.bytes().max(BATCH_BYTES_MIN),
-        _ => 0,
-    }
+    element.batch().map_or(0, |batch| batch.bytes().max(BATCH_BYTES_MIN))
 }
 
 /// The sending end. Dropping it before [`Element::EndOfInput`] breaks the channel.
@@ -136,6 +198,11 @@ impl ChannelSender {
             Err(_) => self.shared.memory.sub(cost as u64),
         }
         pushed
+    }
+
+    /// Returns the number of rows that the receiver currently takes as one batch.
+    pub fn batch_rows(&self) -> usize {
+        self.shared.batch_size.rows()
     }
 
     /// Ready when there is room for another batch.
@@ -225,24 +292,20 @@ impl ChannelReceiver {
 
     fn recv_now(&mut self) -> Option<Result<Element>> {
         let mut queue = self.shared.lock();
-        let Some((element, cost)) = queue.elements.pop_front() else {
+        let Some(popped) = queue.pop() else {
             return match &queue.tail {
                 Tail::Open => None,
                 Tail::Ended => Some(Err(Error::internal("a channel was read after its end"))),
                 Tail::Broken(reason) => Some(Err(reason.clone())),
             };
         };
-        queue.bytes -= cost;
-        if cost == 0 {
-            queue.controls -= 1;
-        }
         let wake = queue.has_room(self.shared.bytes_max);
         drop(queue);
-        self.shared.memory.sub(cost as u64);
+        self.shared.memory.sub(popped.cost as u64);
         if wake {
             self.shared.sender.wake();
         }
-        Some(Ok(element))
+        Some(popped.into_element())
     }
 
     /// Waits for the next element. Cancel safe.
@@ -271,6 +334,7 @@ impl Drop for ChannelReceiver {
         queue.receiver_gone.get_or_insert_with(gone);
         queue.elements.clear();
         let bytes = std::mem::take(&mut queue.bytes);
+        queue.rows = 0;
         queue.controls = 0;
         drop(queue);
         self.shared.memory.sub(bytes as u64);

@@ -175,3 +175,38 @@ fn the_sender_sees_why_a_channel_was_broken() {
     assert_eq!(sender.push(Element::Idle).unwrap_err(), reason);
     assert_eq!(sender.room().now_or_never().unwrap().unwrap_err(), reason);
 }
+
+fn debloated(memory: &Arc<MemoryBudget>) -> (ChannelSender, ChannelReceiver) {
+    debloated_channel(1 << 20, DebloatTarget::new(std::time::Duration::from_secs(1)), Arc::clone(memory))
+}
+
+#[test]
+fn a_debloated_channel_holds_few_rows_until_its_receiver_has_taken_some() {
+    let (mut sender, mut receiver) = debloated(&MemoryBudget::unlimited());
+    sender.push(Element::Batch(batch(&[(1, 1); 31]))).unwrap();
+    assert!(has_room(&mut sender));
+    sender.push(Element::Batch(batch(&[(1, 1)]))).unwrap();
+    assert!(!has_room(&mut sender));
+    received(&mut receiver).unwrap().unwrap();
+    assert!(has_room(&mut sender));
+}
+
+#[test]
+fn a_debloated_channel_delivers_a_large_batch_in_slices_before_the_next_barrier() {
+    let memory = MemoryBudget::unlimited();
+    let (mut sender, mut receiver) = debloated(&memory);
+    let rows: Vec<_> = (0..1000).map(|row| (row, -row)).collect();
+    sender.push(Element::Late { batch: batch(&rows), passed: Watermark(7) }).unwrap();
+    sender.push(Element::Barrier(barrier(1))).unwrap();
+    let mut slices = Vec::new();
+    loop {
+        match received(&mut receiver).unwrap().unwrap() {
+            Element::Late { batch, passed: Watermark(7) } => slices.push(values(&batch.rows)),
+            Element::Barrier(_) => break,
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(slices[0].len(), 32);
+    assert_eq!(slices.concat(), rows);
+    assert_eq!((receiver.bytes(), memory.used()), (0, 0));
+}

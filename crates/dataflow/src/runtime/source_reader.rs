@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
+use crate::batch_size::BatchSizer;
 use crate::element::{Batch, Watermark};
 use crate::operators::calc::{Calc, Rest};
 use crate::operators::watermark::{Reading, WatermarkGenerator};
@@ -40,6 +41,8 @@ pub struct ReaderRules {
     pub idle_timeout: Option<Duration>,
     /// How large batches become.
     pub limits: BatchLimits,
+    /// Adjusts the source's [batch size](crate::source::SourceContext::batch_size) to the subtask's throughput.
+    pub sizer: BatchSizer,
 }
 
 struct Split {
@@ -228,7 +231,9 @@ impl SourceReader {
             Found::Pause => self.flush(work),
             Found::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
-                self.read = Some(Read { split, rest: Rest::new(Batch { rows, ops }), next_offset, event_time_max_ms });
+                let batch = Batch { rows, ops };
+                self.rules.sizer.record(batch.len(), batch.bytes(), now);
+                self.read = Some(Read { split, rest: Rest::new(batch), next_offset, event_time_max_ms });
                 self.compute(now, work)?;
             }
             Found::Rest => self.compute(now, work)?,
@@ -259,8 +264,8 @@ impl SourceReader {
                 self.end_if_finished(work);
             }
         }
-        let limits = &self.rules.limits;
-        if self.waiting_rows * 2 >= limits.rows || self.waiting_bytes * 2 >= limits.bytes {
+        let ReaderRules { limits, sizer, .. } = &self.rules;
+        if self.waiting_rows * 2 >= sizer.size().rows() || self.waiting_bytes * 2 >= limits.bytes {
             self.flush(work);
         }
         Ok(())

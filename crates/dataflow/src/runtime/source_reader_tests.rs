@@ -4,6 +4,8 @@ use async_trait::async_trait;
 use weir_types::ids::{Attempt, ChainId, JobId, SubtaskId, SubtaskIndex};
 use weir_types::snapshot::OffsetContext;
 
+use weir_types::debloat::DebloatTarget;
+
 use super::*;
 use crate::fixtures::{at_start, rows, values};
 use crate::warnings::SourceWarnings;
@@ -106,6 +108,7 @@ impl Scenario {
             watermark: Some(WatermarkGenerator::with_delay(1, 10)),
             idle_timeout: idle_timeout_ms.map(Duration::from_millis),
             limits: BatchLimits { rows: 8, ..BatchLimits::default() },
+            sizer: BatchSizer::new(DebloatTarget::OFF, 8, 1),
         };
         let start = Instant::now();
         let offsets = splits.iter().map(|split| split.offset).collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use weir_types::debloat::{CLIENT_BYTES_MIN, Debloater};
 use weir_types::{Error, Result};
 
 use super::NewRecord;
@@ -29,6 +30,8 @@ pub(super) struct State {
     /// Lanes with records that are not acknowledged.
     pub(super) busy: BTreeSet<usize>,
     pub(super) buffered_bytes: usize,
+    /// Measures the acknowledged bytes.
+    pub(super) debloater: Debloater,
     /// Requests under way.
     pub(super) under_way: usize,
     pub(super) identity: Option<Identity>,
@@ -166,7 +169,8 @@ impl Shared {
         if let Some(error) = &state.failure {
             return Err(error.clone());
         }
-        state.is_full = state.buffered_bytes > 0 && state.buffered_bytes + size > settings.buffer_bytes;
+        let limit = state.debloater.limit(CLIENT_BYTES_MIN, settings.buffer_bytes);
+        state.is_full = state.buffered_bytes > 0 && state.buffered_bytes + size > limit;
         if state.is_full {
             self.wake.notify_one();
             return Ok(false);

@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use weir_types::debloat::DebloatTarget;
 use weir_types::{Code, Error, Result};
 
 use crate::client::Client;
@@ -115,6 +116,12 @@ impl Producer {
         let driver = tokio::spawn(driver::run(client.clone(), Arc::clone(&shared))).abort_handle();
         let topics = HashMap::new();
         Ok(Self { client: client.clone(), shared, driver, topics, open: None, is_transactional: false })
+    }
+
+    /// Limits the buffer to the bytes that the brokers acknowledge within `target`, so that a flush does not take much longer.
+    /// `buffer.memory` remains the upper bound.
+    pub fn debloat(&self, target: DebloatTarget) {
+        self.shared.state.lock().debloater = target.for_client();
     }
 
     /// The number of a topic's partitions, for a partitioner of one's own. Cheap once it is known; asked for again after `metadata.max.age.ms`.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::Result;
+use weir_types::debloat::{CLIENT_BYTES_MIN, DebloatTarget, Debloater};
 use weir_types::ids::{Parallelism, PartitionId, TransactionNumber};
 use weir_types::stream::{Offset, StreamCut};
 
@@ -20,6 +21,8 @@ pub(super) struct Lanes {
     linger: Duration,
     block_bytes: usize,
     buffer_bytes: usize,
+    /// Measures the acknowledged bytes.
+    debloater: Debloater,
     max_in_flight: usize,
     lanes: Vec<Lane>,
     /// Those that have finished blocks which are not sent.
@@ -68,6 +71,7 @@ impl Lanes {
             linger: options.linger,
             block_bytes: options.block_bytes,
             buffer_bytes: options.buffer_bytes,
+            debloater: Debloater::default(),
             max_in_flight: options.max_in_flight,
             lanes: (0..partitions.get()).map(|_| Lane::default()).collect(),
             ready: BTreeSet::new(),
@@ -176,11 +180,12 @@ impl Lanes {
     }
 
     /// The oldest block under way to a partition is durable there, from an offset on.
-    pub(super) fn acknowledge(&mut self, partition: PartitionId, base_offset: Offset) {
+    pub(super) fn acknowledge(&mut self, partition: PartitionId, base_offset: Offset, now: Instant) {
         let lane = &mut self.lanes[partition.0 as usize];
         if let Some(Numbered { block, has_lingered, .. }) = lane.in_flight.pop_front() {
             lane.acknowledged = Some(base_offset.plus(u64::from(block.record_count())));
             self.buffered_bytes = self.buffered_bytes.saturating_sub(block.payload().len());
+            self.debloater.record(block.payload().len(), now.into_std());
             self.lingered -= usize::from(has_lingered);
         }
     }
@@ -209,7 +214,12 @@ impl Lanes {
 
     /// Whether whoever has a record must wait.
     pub(super) fn is_full(&self) -> bool {
-        self.buffered_bytes >= self.buffer_bytes
+        self.buffered_bytes >= self.debloater.limit(CLIENT_BYTES_MIN, self.buffer_bytes)
+    }
+
+    /// Limits the buffer by the store's throughput from now on.
+    pub(super) fn debloat(&mut self, target: DebloatTarget) {
+        self.debloater = target.for_client();
     }
 
     /// Whether any block waits to be sent.
@@ -257,7 +267,7 @@ mod tests {
         fn millisecond(&mut self) {
             self.now += Duration::from_millis(1);
             if let Some(partition) = self.under_way.pop_front() {
-                self.lanes.acknowledge(partition, Offset(0));
+                self.lanes.acknowledge(partition, Offset(0), self.now);
             }
             self.lanes.finish_lingering(self.now);
             self.lanes.send_ready(|partition, next| {

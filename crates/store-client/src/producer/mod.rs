@@ -20,6 +20,7 @@ use tracing::{debug, info};
 use weir_proto::from_status;
 use weir_proto::pb::store::v1 as pb;
 use weir_types::backoff::Backoff;
+use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{Epoch, Parallelism, PartitionId, ProducerId, TransactionNumber};
 use weir_types::key_range::subtask_of;
 use weir_types::store::ProducerStamp;
@@ -139,6 +140,12 @@ impl Producer {
         };
         let sticky = std::process::id() % partitions.get();
         Ok(Self { shared, partitions, sticky, sticky_begun: false, driver: tokio::spawn(driver.run()) })
+    }
+
+    /// Limits the buffer to the bytes that the store acknowledges within `target`, so that a flush does not take much longer.
+    /// [`ProducerOptions::buffer_bytes`] remains the upper bound.
+    pub fn debloat(&self, target: DebloatTarget) {
+        self.shared.lanes.lock().debloat(target);
     }
 
     /// Adds a record, to the partition of its key or, without one, to any. Waits only if the buffers are full.
@@ -357,7 +364,7 @@ impl Driver {
             return Err(Error::internal("the store's answers are out of order"));
         }
         let appended = append_result(reply)?;
-        self.shared.lanes.lock().acknowledge(partition, appended.base_offset);
+        self.shared.lanes.lock().acknowledge(partition, appended.base_offset, Instant::now());
         self.shared.progress.send_modify(|progress| progress.acknowledged += 1);
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Snapshots as their users govern them: taken, listed, limited, restored, looked into, deleted.
 
+mod backpressure;
 mod catalogue;
 mod claims;
 mod deleted_streams;

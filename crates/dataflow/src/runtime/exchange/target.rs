@@ -51,16 +51,19 @@ impl Target {
     }
 
     fn add_piece(&mut self, piece: Batch, limits: &BatchLimits, now: Instant) -> Result<()> {
-        let (rows, bytes) = (piece.len(), piece.bytes());
-        if self.rows + rows > limits.rows || self.bytes + bytes > limits.bytes {
+        let rows = piece.len();
+        let bytes = piece.bytes();
+        // Rows that wait here do not count as backpressure, so they are bounded like those in the channel.
+        let rows_max = limits.rows.min(self.sender.batch_rows());
+        if self.rows + rows > rows_max || self.bytes + bytes > limits.bytes {
             self.flush()?;
         }
         self.waiting.push(piece);
         self.rows += rows;
         self.bytes += bytes;
         self.since.get_or_insert(now);
-        let large = self.waiting.len() == 1 && (rows * 2 >= limits.rows || bytes * 2 >= limits.bytes);
-        if large || limits.timeout.is_zero() || self.rows >= limits.rows || self.bytes >= limits.bytes {
+        let large = self.waiting.len() == 1 && (rows * 2 >= rows_max || bytes * 2 >= limits.bytes);
+        if large || limits.timeout.is_zero() || self.rows >= rows_max || self.bytes >= limits.bytes {
             self.flush()?;
         }
         Ok(())

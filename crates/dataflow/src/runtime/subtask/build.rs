@@ -12,6 +12,7 @@ use tracing::info;
 use weir_state::store::check_roots;
 use weir_state::{Horizon, LocalCopies, read_state};
 use weir_types::changelog::Changelog;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorId;
@@ -20,6 +21,7 @@ use weir_types::{Error, Result};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
+use crate::batch_size::BatchSizer;
 use crate::clock::Clock;
 use crate::element::Watermark;
 use crate::operators::calc::Calc;
@@ -40,8 +42,21 @@ use crate::sink::SinkContext;
 use crate::source::SourceContext;
 
 pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
-    let SubtaskContext { plan, factory, inputs, outputs, control, events, io, files, grants, copies, metrics, memory } =
-        context;
+    let SubtaskContext {
+        plan,
+        factory,
+        inputs,
+        outputs,
+        control,
+        events,
+        io,
+        files,
+        grants,
+        copies,
+        metrics,
+        memory,
+        debloat,
+    } = context;
     let timeout = Duration::from_millis(plan.graph.options.buffer_timeout_ms);
     let limits = BatchLimits { timeout, ..BatchLimits::default() };
     let mut builder = Builder {
@@ -50,6 +65,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         io: &io,
         copies: &copies,
         memory: &memory,
+        debloat,
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits),
     };
@@ -109,6 +125,7 @@ struct Builder<'a> {
     io: &'a Handle,
     copies: &'a Arc<LocalCopies>,
     memory: &'a Arc<MemoryBudget>,
+    debloat: DebloatTarget,
     senders: Vec<(ChannelId, ChannelSender)>,
     outputs: Outputs,
 }
@@ -201,6 +218,7 @@ impl<'a> Builder<'a> {
                 replaces_all: self.plan.replaces_all,
                 has_marker: self.plan.markers,
                 has_checkpoints: self.plan.graph.options.checkpoint_interval_ms.is_some(),
+                debloat: self.debloat,
             })?),
         })
     }
@@ -299,10 +317,11 @@ impl<'a> Builder<'a> {
 
     fn reader(&self, operator: &Operator, spec: &SourceSpec, limits: BatchLimits) -> Result<SourceReader> {
         let plan = self.plan;
+        let sizer = BatchSizer::new(self.debloat, limits.rows, plan.outputs.len());
         let source = self.factory.source(SourceContext {
             spec: spec.clone(),
             splits: plan.splits.clone(),
-            batch_rows: limits.rows,
+            batch_size: sizer.size().clone(),
             io: self.io.clone(),
             store_address: plan.store_address.clone(),
             name: format!("{}-{}-{}", plan.id.job, uid(operator)?, plan.id.index),
@@ -318,6 +337,7 @@ impl<'a> Builder<'a> {
             watermark: watermark.transpose()?,
             idle_timeout: (idle_timeout_ms > 0).then(|| Duration::from_millis(idle_timeout_ms)),
             limits,
+            sizer,
         };
         Ok(SourceReader::new(source, plan.splits.clone(), rules, Instant::now()))
     }

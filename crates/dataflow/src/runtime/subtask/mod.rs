@@ -26,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use weir_state::LocalCopies;
 use weir_types::control::SnapshotDeclined;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::ids::{BarrierId, SubtaskId};
 use weir_types::snapshot::{Barrier, SplitPosition, SubtaskSnapshot};
@@ -117,6 +118,8 @@ pub struct SubtaskContext<'a> {
     pub metrics: Arc<SubtaskMetrics>,
     /// The TaskManager's memory.
     pub memory: Arc<MemoryBudget>,
+    /// Bounds the batches of its source and the buffers of its sinks in time.
+    pub debloat: DebloatTarget,
 }
 
 /// A subtask that is ready to run. Not `Send`: it is built and run on the compute thread of its slot.

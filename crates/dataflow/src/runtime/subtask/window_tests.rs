@@ -9,6 +9,7 @@ use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use futures::FutureExt;
 use tokio::task::LocalSet;
 use weir_types::Code;
+use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::{Deployment, Restore, SplitAssignment};
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Edge, Exchange, Operator, OperatorSpec, Output, WindowAggregateSpec,
@@ -298,6 +299,7 @@ async fn build_windows(deployment: &Deployment, files: &Handle, memory: &Arc<Mem
         copies: LocalCopies::none(),
         metrics: Arc::default(),
         memory: Arc::clone(memory),
+        debloat: DebloatTarget::OFF,
     })
     .await
 }

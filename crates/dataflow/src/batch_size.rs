@@ -1,0 +1,99 @@
+//! The number of rows in a batch. It follows the throughput of the batch's consumer, so that a barrier never waits long for one
+//! batch (see [`weir_types::debloat`]).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::time::Instant;
+use weir_types::debloat::{DebloatTarget, Debloater};
+
+/// Batches do not shrink below this number of rows, because the fixed cost of a batch would lower the throughput further.
+const SMALLEST_BATCH_ROWS: usize = 32;
+
+/// Batches of wide rows may shrink until they have about this size.
+const SMALLEST_BATCH_BYTES: usize = 4 << 10;
+
+/// The maximum number of rows in the next batch. Clones share the value, so a source's reader threads can follow it too.
+#[derive(Clone, Debug)]
+pub struct BatchSize {
+    rows: Arc<AtomicUsize>,
+    rows_max: usize,
+}
+
+impl BatchSize {
+    /// Returns a size that never changes.
+    pub fn fixed(rows: usize) -> Self {
+        let rows = rows.max(1);
+        Self { rows: Arc::new(AtomicUsize::new(rows)), rows_max: rows }
+    }
+
+    /// Returns the current size, which is at least 1. Read it again for every batch.
+    pub fn rows(&self) -> usize {
+        self.rows.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size that [`BatchSize::rows`] never exceeds.
+    pub fn rows_max(&self) -> usize {
+        self.rows_max
+    }
+}
+
+/// Adjusts a [`BatchSize`] to the batches that are consumed.
+#[derive(Debug)]
+pub struct BatchSizer {
+    size: BatchSize,
+    debloater: Debloater,
+    fan_out: usize,
+}
+
+impl BatchSizer {
+    /// Returns a sizer for batches of up to `rows_max` rows. If each batch is divided among several channels, `fan_out` is their
+    /// number: the smallest batch then has enough rows for all of them.
+    pub fn new(target: DebloatTarget, rows_max: usize, fan_out: usize) -> Self {
+        let sizer = Self { size: BatchSize::fixed(rows_max), debloater: target.for_batches(), fan_out: fan_out.max(1) };
+        sizer.publish(SMALLEST_BATCH_ROWS);
+        sizer
+    }
+
+    /// Returns the size that this sizer adjusts.
+    pub fn size(&self) -> &BatchSize {
+        &self.size
+    }
+
+    /// Records that a batch of `rows` rows and `bytes` bytes was consumed.
+    pub fn record(&mut self, rows: usize, bytes: usize, now: Instant) {
+        self.debloater.record(rows, now.into_std());
+        let rows_min = SMALLEST_BATCH_BYTES.saturating_mul(rows).checked_div(bytes).unwrap_or(SMALLEST_BATCH_ROWS);
+        self.publish(rows_min.clamp(1, SMALLEST_BATCH_ROWS));
+    }
+
+    fn publish(&self, rows_min: usize) {
+        let rows = self.debloater.limit(rows_min.saturating_mul(self.fan_out), self.size.rows_max);
+        self.size.rows.store(rows, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const TARGET: DebloatTarget = DebloatTarget::new(Duration::from_secs(1));
+
+    #[test]
+    fn the_smallest_batch_has_fewer_rows_if_they_are_wide() {
+        let mut sizer = BatchSizer::new(TARGET, 8192, 1);
+        let now = Instant::now();
+        for (row_bytes, expected) in [(8, 32), (1024, 4), (1 << 20, 1)] {
+            sizer.record(1, row_bytes, now);
+            assert_eq!(sizer.size().rows(), expected);
+        }
+    }
+
+    #[test]
+    fn the_smallest_batch_has_rows_for_every_channel() {
+        assert_eq!(BatchSizer::new(TARGET, 8192, 16).size().rows(), 512);
+        assert_eq!(BatchSizer::new(TARGET, 8192, 1000).size().rows(), 8192);
+    }
+}
