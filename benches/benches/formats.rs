@@ -19,7 +19,6 @@ use tokio::runtime::Runtime;
 use weir_connector_kinds::filesystem::{KIND, files};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
-use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::Batch;
 use weir_dataflow::sink::SinkContext;
 use weir_dataflow::source::{SourceContext, SourceEvent};
@@ -112,7 +111,7 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
     let context = SourceContext {
         spec,
         splits: files([file.to_owned()]),
-        batch_size: BatchSize::fixed(8192),
+        batch_size: weir_dataflow::batch_size::BatchSize::fixed(8192),
         io: tokio::runtime::Handle::current(),
         store_address: StoreAddress::default(),
         name: "bench".to_owned(),

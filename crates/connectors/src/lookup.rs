@@ -9,6 +9,7 @@ use weir_dataflow::calc::Calc;
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
+use weir_dataflow::warnings::SourceWarnings;
 use weir_types::Result;
 use weir_types::snapshot::SplitPosition;
 
@@ -62,11 +63,12 @@ pub(crate) struct Reader {
     source: Option<Box<dyn Source>>,
     /// What the table computes, and then what the join keeps of it.
     calcs: Vec<Calc>,
+    warnings: SourceWarnings,
 }
 
 impl Reader {
     pub(crate) fn new(context: &LookupContext, splits: Vec<SplitPosition>) -> Result<Self> {
-        let LookupContext { spec, io, store_address, name } = context;
+        let LookupContext { spec, io, store_address, name, warnings } = context;
         let table = &spec.table;
         let computed = table.calc.as_ref().map(|calc| Calc::from_spec(calc, &table.scan_schema, &spec.scanned));
         let kept = Calc::from_spec(&spec.calc, &spec.scanned, &spec.schema);
@@ -83,14 +85,18 @@ impl Reader {
                 name: name.clone(),
             })?),
         };
-        Ok(Self { source, calcs })
+        Ok(Self { source, calcs, warnings: warnings.clone() })
     }
 
     /// The next rows; none at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<arrow::array::RecordBatch>> {
         let Some(source) = &mut self.source else { return Ok(None) };
         loop {
-            let rows = match source.next().await? {
+            let event = source.next().await?;
+            if let Some(raised) = source.warnings() {
+                self.warnings.copy_from(raised);
+            }
+            let rows = match event {
                 SourceEvent::Rows { rows, .. } => rows,
                 SourceEvent::Backlog { .. } | SourceEvent::SplitFinished { .. } => continue,
                 SourceEvent::End => return Ok(None),

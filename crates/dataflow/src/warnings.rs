@@ -19,7 +19,7 @@ const WARNINGS_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub struct SourceWarnings(Arc<Mutex<BTreeMap<String, Warning>>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Warning {
     problem: Error,
     logged_at: Instant,
@@ -46,6 +46,17 @@ impl SourceWarnings {
             warnings.remove(&oldest);
         }
         warnings.insert(key.to_owned(), Warning { problem, logged_at });
+    }
+
+    /// Adds the warnings of another source, which has logged them already. They outlive that source.
+    pub fn copy_from(&self, other: &Self) {
+        let copied = other.lock().clone();
+        let mut warnings = self.lock();
+        for (key, warning) in copied {
+            if warnings.len() < WARNINGS_MAX || warnings.contains_key(&key) {
+                warnings.insert(key, warning);
+            }
+        }
     }
 
     /// Clears the warning with this key, if there is one.

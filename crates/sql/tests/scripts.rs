@@ -205,6 +205,8 @@ fn a_limit_in_the_order_of_event_time_has_final_rows_on_a_stream() {
     assert!(updates("'connector' = 'filesystem', 'path' = '/t', 'format' = 'json'"), "a Top-N drops no late rows");
     let united = asked("(SELECT a FROM endless LIMIT 2) UNION ALL (SELECT b FROM endless LIMIT 3)");
     assert_eq!(united.presentation.limit, Some(5));
+    let nested = asked("SELECT a FROM (SELECT a FROM endless LIMIT 2) LIMIT 5");
+    assert_eq!(nested.presentation.limit, Some(2));
 }
 
 #[test]

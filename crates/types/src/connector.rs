@@ -102,6 +102,11 @@ pub trait Connector: Send + Sync {
     fn warnings(&self, _table: &ConnectorSpec) -> Vec<String> {
         Vec::new()
     }
+
+    /// Returns further warnings that apply only when a job writes to the table.
+    fn sink_warnings(&self, _table: &ConnectorSpec) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Makes the splits of a source up. They are fixed when a job is created, and go on as its snapshots know them.

@@ -177,7 +177,15 @@ impl Connector for Files {
     }
 
     fn check_usable(&self, table: &ConnectorSpec) -> Result<(), Refusal> {
-        check_local(table.text("path").unwrap_or_default()).map_err(|error| Refusal::of_option("path", error))
+        check_local(table.text("path").unwrap_or_default()).map_err(|error| Refusal::of_option("path", error))?;
+        check_charset(table).map_err(|error| Refusal::of_option(RAW_CHARSET, error))
+    }
+
+    fn sink_warnings(&self, table: &ConnectorSpec) -> Vec<String> {
+        let skips_header = table.text("csv.ignore-first-line").is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let warning =
+            "files are written without a header, so reading them with 'csv.ignore-first-line' skips their first row";
+        skips_header.then(|| warning.to_owned()).into_iter().collect()
     }
 
     /// Files appear at checkpoints anyway.
@@ -193,6 +201,17 @@ impl Connector for Files {
 pub fn path(table: &ConnectorSpec) -> Result<&str> {
     let path = table.required("path")?;
     Ok(path.strip_prefix("file://").unwrap_or(path))
+}
+
+const RAW_CHARSET: &str = "raw.charset";
+
+/// Rejects UTF-16 for `raw` files: lines are separated by single bytes, which would split its characters.
+fn check_charset(table: &ConnectorSpec) -> Result<()> {
+    if table.text(RAW_CHARSET).is_some_and(|charset| charset.trim().to_ascii_uppercase().starts_with("UTF-16")) {
+        return Err(Error::new(Code::Unsupported, "files of format 'raw' cannot be declared as UTF-16")
+            .with_hint("Remove the option. A source detects UTF-16 files by itself, and a sink writes UTF-8."));
+    }
+    Ok(())
 }
 
 /// Schemes that are recognized even without a slash after the colon. Any other such prefix is part of a relative path.
@@ -391,6 +410,16 @@ mod tests {
         for path in ["/data/s3://x", "out/12:/x", "day:1/x", "file:///x", "file://./out", "relative"] {
             assert_eq!(check(path), Ok(()), "{path}");
         }
+    }
+
+    #[test]
+    fn options_that_would_garble_or_skip_rows_are_reported() {
+        let table =
+            |key: &str, value: &str| ConnectorSpec { kind: KIND, options: [(key.to_owned(), value.to_owned())].into() };
+        assert_eq!(KIND.check_usable(&table(RAW_CHARSET, "utf-16le")).unwrap_err().error.code, Code::Unsupported);
+        assert!(KIND.check_usable(&table(RAW_CHARSET, "ISO-8859-1")).is_ok());
+        assert!(KIND.sink_warnings(&table("csv.ignore-first-line", "true"))[0].contains("without a header"));
+        assert!(KIND.sink_warnings(&table("csv.ignore-first-line", "false")).is_empty());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::info;
 use weir_connector_control::bounds::Bounds;
 use weir_connector_control::filesystem::listing::visible_files_within;
 use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits, path};
@@ -35,15 +35,15 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
                 if sender.send(Ok(Change::Read(Box::new(index)))).await.is_err() {
                     return Ok(());
                 }
+                context.warnings.clear(table);
                 (read, backoff) = (true, Backoff::default());
                 Duration::from_millis(interval_ms)
             }
             // What was read before is better than nothing.
             Err(error) if read => {
                 let pause = backoff.failed();
-                if backoff.is_news() {
-                    warn!(%table, %error, "lookup table not read anew, its old rows stay");
-                }
+                let message = format!("lookup table {table} could not be reloaded, so its previous rows are used");
+                context.warnings.raise(table, Error::new(error.code, message).with_detail(error.to_string()));
                 // It may have been read for long until it failed.
                 pause.max(begun.elapsed())
             }

@@ -304,6 +304,12 @@ fn read_parquet(
         });
     }
     while let Some(decoded) = reader.next().map_err(in_file)? {
+        if reader.has_shifted_dates(&decoded) {
+            warnings.push(DecodeWarning {
+                message: "a Parquet file in Spark's legacy calendar has dates before 1582-10-15, which are read several days off",
+                location: path.display().to_string(),
+            });
+        }
         // The reader's batch size is fixed when the file is opened.
         let mut start = 0;
         while start < decoded.num_rows() {

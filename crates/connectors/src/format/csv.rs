@@ -288,7 +288,10 @@ impl Read for Lines {
     }
 
     fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
-        let (marks, width) = (self.options.marks, rows.columns.all.len());
+        // Exports that were concatenated have a byte order mark at the start of each part.
+        let record = record.strip_prefix('\u{feff}').unwrap_or(record);
+        let marks = self.options.marks;
+        let width = rows.columns.all.len();
         if width > 1 && record.trim_ascii().is_empty() && !marks.delimiter.is_ascii_whitespace() {
             return Ok(());
         }

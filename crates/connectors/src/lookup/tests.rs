@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
+use weir_dataflow::warnings::SourceWarnings;
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::{LookupJoinSpec, OperatorSpec};
 use weir_types::store::StoreAddress;
@@ -31,9 +32,13 @@ fn spec(options: &str) -> LookupJoinSpec {
 }
 
 fn open(spec: LookupJoinSpec, store_address: &str) -> Changes {
+    open_with_warnings(spec, store_address, SourceWarnings::default())
+}
+
+fn open_with_warnings(spec: LookupJoinSpec, store_address: &str, warnings: SourceWarnings) -> Changes {
     let io = tokio::runtime::Handle::current();
     let store_address = StoreAddress { address: store_address.to_owned(), ..StoreAddress::default() };
-    let context = LookupContext { spec, io, store_address, name: "test".to_owned() };
+    let context = LookupContext { spec, io, store_address, name: "test".to_owned(), warnings };
     Connectors.lookup(context).unwrap()
 }
 
@@ -63,6 +68,21 @@ async fn files_are_read_anew_as_often_as_the_table_says() {
     fs::write(directory.path().join(".b"), rows(5..7, "b")).unwrap();
     fs::rename(directory.path().join(".b"), directory.path().join("b.json")).unwrap();
     while read(&mut changes).await.len() != 5 {}
+}
+
+#[tokio::test]
+async fn skipped_records_of_a_lookup_table_raise_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("a.json"), rows(0..3, "a") + "{\"k\":\n").unwrap();
+    let options = format!(
+        "'connector' = 'filesystem', 'path' = '{}', 'format' = 'json', 'json.ignore-parse-errors' = 'true'",
+        directory.path().display()
+    );
+    let warnings = SourceWarnings::default();
+    let mut changes = open_with_warnings(spec(&options), "", warnings.clone());
+    assert_eq!(read(&mut changes).await.len(), 3);
+    let messages: Vec<String> = warnings.current().into_iter().map(|warning| warning.message).collect();
+    assert_eq!(messages, ["table t: malformed records were skipped"]);
 }
 
 #[tokio::test]

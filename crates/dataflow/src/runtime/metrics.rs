@@ -25,6 +25,8 @@ pub struct SubtaskMetrics {
     pub splits: SplitsMetrics,
     /// The warnings of a source.
     pub warnings: OnceLock<SourceWarnings>,
+    /// The warnings about the tables of its lookup joins.
+    pub lookup_warnings: SourceWarnings,
     /// Event time.
     pub watermark_ms: AtomicI64,
     /// State in memory.
@@ -46,6 +48,7 @@ impl Default for SubtaskMetrics {
             lag: AtomicU64::new(u64::MAX),
             splits: SplitsMetrics::default(),
             warnings: OnceLock::new(),
+            lookup_warnings: SourceWarnings::default(),
             watermark_ms: AtomicI64::new(i64::MIN),
             state_bytes: AtomicU64::new(0),
             spill: Default::default(),
@@ -65,9 +68,10 @@ impl SubtaskMetrics {
     pub fn progress(&self, subtask: SubtaskId) -> SubtaskProgress {
         let [disk_bytes, lookups, misses, read_bytes] =
             self.spill.each_ref().map(|count| count.load(Ordering::Relaxed));
-        let warnings = self.warnings.get().map(SourceWarnings::current).unwrap_or_default();
+        let mut warnings = self.warnings.get().map(SourceWarnings::current).unwrap_or_default();
         // A source that cannot reach its input does not know where the input ends.
         let is_cut_off = warnings.iter().any(|warning| warning.code.is_retryable());
+        warnings.extend(self.lookup_warnings.current());
         let lag = self.lag.load(Ordering::Relaxed);
         SubtaskProgress {
             subtask,

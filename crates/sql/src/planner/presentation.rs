@@ -59,8 +59,9 @@ impl Presentation {
 fn rows_max(rel: &Rel) -> Option<u64> {
     match &rel.kind {
         Kind::Calc { input, .. } | Kind::Living { input, .. } => rows_max(input),
-        Kind::Rank { ranking, .. } if ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber => {
-            Some(ranking.to? - ranking.from + 1)
+        Kind::Rank { input, ranking, .. } if ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber => {
+            let last = [ranking.to, rows_max(input)].into_iter().flatten().min()?;
+            Some(last.saturating_sub(ranking.from - 1))
         }
         Kind::Union(inputs) => inputs.iter().try_fold(0_u64, |sum, input| sum.checked_add(rows_max(input)?)),
         _ => None,

@@ -12,7 +12,11 @@ pub(super) fn of_connectors(graph: &JobGraph) -> Vec<String> {
             OperatorSpec::Sink(sink) => (&sink.table, &sink.connector),
             _ => continue,
         };
-        warnings.extend(connector.kind.warnings(connector).iter().map(|warning| format!("table {table}: {warning}")));
+        let mut found = connector.kind.warnings(connector);
+        if matches!(operator.spec, OperatorSpec::Sink(_)) {
+            found.extend(connector.kind.sink_warnings(connector));
+        }
+        warnings.extend(found.iter().map(|warning| format!("table {table}: {warning}")));
     }
     warnings
 }

@@ -7,6 +7,7 @@ pub mod commit;
 pub mod listing;
 mod looks;
 pub mod marker;
+mod order;
 pub mod parts;
 pub mod staged;
 
@@ -173,6 +174,9 @@ fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
         return too_many("files");
     }
     let found = files(found);
+    if connector.has_change_format() {
+        return in_order_of_jobs(&root, found);
+    }
     if connector.text("format") != Some("avro") {
         return Ok(found);
     }
@@ -187,6 +191,13 @@ fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
         all.extend(parts_of(file, bytes));
     }
     if all.len() as u64 > SPLITS_MAX { too_many("parts of files") } else { Ok(all) }
+}
+
+/// Orders files of changes as the jobs that wrote them ran.
+fn in_order_of_jobs(root: &Path, splits: Vec<SplitPosition>) -> Result<Vec<SplitPosition>> {
+    let files = splits.into_iter().map(|split| Ok((parse_file(&split.split)?, split))).collect::<Result<Vec<_>>>()?;
+    order::by_job(&files, |relative| std::fs::metadata(root.join(relative))?.modified())
+        .map_err(|error| Error::io(format!("could not read the modification times in {}", root.display()), &error))
 }
 
 /// Splits of files of which a job knows none. One that it knows is read to its end already, also if it has grown and would be read in more

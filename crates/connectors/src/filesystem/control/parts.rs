@@ -59,6 +59,14 @@ pub fn file_family(job: &JobId, uid: &str) -> String {
     format!("{job}-{}", name_of(uid))
 }
 
+/// Returns the family of a committed part file, or `None` if the name is not that of a part file.
+pub(super) fn family_of(name: &str) -> Option<&str> {
+    let (stem, _extension) = name.strip_prefix("part-")?.rsplit_once('.')?;
+    let mut pieces = stem.rsplitn(4, '-');
+    let is_numbered = pieces.by_ref().take(3).all(|number| number.parse::<u64>().is_ok());
+    pieces.next().filter(|family| is_numbered && family.contains('-'))
+}
+
 impl fmt::Display for PartName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { family, attempt, subtask, number, extension } = self;

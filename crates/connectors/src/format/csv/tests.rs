@@ -281,3 +281,9 @@ fn a_header_after_the_first_line_is_explained() {
     let mut decoder = csv_decoder(columns(&[DataType::Int32]), &[("csv.ignore-first-line", "true")]);
     assert!(read(&mut decoder, &["a"]).err().unwrap().hint.unwrap().contains("only the first line is skipped"));
 }
+
+#[test]
+fn a_byte_order_mark_at_the_start_of_a_later_record_is_ignored() {
+    let (rows, _) = decode(&[DataType::Utf8, DataType::Int32], &["x,1", "\u{feff}x,1", "\u{feff}\"x\",1"], &[]);
+    assert_eq!(rows, [rows[0].as_str(); 3]);
+}

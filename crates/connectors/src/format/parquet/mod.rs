@@ -1,5 +1,6 @@
 //! Parquet: files of columns, which are found by name. The `parquet` crate reads and writes them; [`fit`] gives what it reads the types of a table.
 
+mod calendar;
 mod fit;
 mod footer;
 pub(crate) mod read;

@@ -12,7 +12,7 @@ use parquet::errors::ParquetError;
 use parquet::file::metadata::RowGroupMetaData;
 use weir_types::{Code, Error, Result};
 
-use super::{fit, footer};
+use super::{calendar, fit, footer};
 use crate::format::Flaw;
 
 /// Bytes of a batch, about.
@@ -28,6 +28,7 @@ pub(crate) struct Reader {
     row_count: u64,
     /// The wanted columns and nested fields that the file lacks.
     missing: Vec<String>,
+    has_legacy_calendar: bool,
 }
 
 impl Reader {
@@ -61,6 +62,7 @@ impl Reader {
     ) -> Result<Self> {
         let missing = fit::missing_fields(metadata.schema().fields(), wanted.fields());
         let row_count = metadata.metadata().file_metadata().num_rows().unsigned_abs();
+        let has_legacy_calendar = calendar::is_legacy(metadata.metadata().file_metadata());
         let batches = guarded(|| {
             let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
             let places = wanted.fields().iter().filter_map(|field| fit::place(builder.schema().fields(), field.name()));
@@ -79,12 +81,17 @@ impl Reader {
             let builder = if within == 0 { builder } else { builder.with_offset(within as usize) };
             builder.with_batch_size((fitting as usize).clamp(1, rows_max.max(1))).build()
         })?;
-        Ok(Self { batches, wanted, position: skip, row_count, missing })
+        Ok(Self { batches, wanted, position: skip, row_count, missing, has_legacy_calendar })
     }
 
     /// The wanted columns and nested fields that the file lacks. They are read as NULL.
     pub(crate) fn missing_columns(&self) -> &[String] {
         &self.missing
+    }
+
+    /// Returns whether these rows of the file have dates that their writer meant in another calendar.
+    pub(crate) fn has_shifted_dates(&self, rows: &RecordBatch) -> bool {
+        self.has_legacy_calendar && rows.columns().iter().any(|column| calendar::has_julian_dates(column))
     }
 
     /// The next rows; none at the end.

@@ -28,6 +28,7 @@ use self::index::Matches;
 use crate::element::{Batch, Watermark, row_bytes};
 use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::portion::Room;
+use crate::warnings::SourceWarnings;
 
 /// What has happened to a table.
 pub enum Change {
@@ -48,6 +49,8 @@ pub struct LookupContext {
     pub store_address: StoreAddress,
     /// Name for logs.
     pub name: String,
+    /// Receives the problems of the table that do not fail the job.
+    pub warnings: SourceWarnings,
 }
 
 /// Changes of a table, the first of which is a [`Change::Read`].

@@ -40,6 +40,7 @@ use crate::runtime::source_reader::{ReaderRules, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::sink::SinkContext;
 use crate::source::SourceContext;
+use crate::warnings::SourceWarnings;
 
 pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let SubtaskContext {
@@ -66,6 +67,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         copies: &copies,
         memory: &memory,
         debloat,
+        lookup_warnings: &metrics.lookup_warnings,
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits),
     };
@@ -126,6 +128,7 @@ struct Builder<'a> {
     copies: &'a Arc<LocalCopies>,
     memory: &'a Arc<MemoryBudget>,
     debloat: DebloatTarget,
+    lookup_warnings: &'a SourceWarnings,
     senders: Vec<(ChannelId, ChannelSender)>,
     outputs: Outputs,
 }
@@ -197,6 +200,7 @@ impl<'a> Builder<'a> {
                     io: self.io.clone(),
                     store_address: self.plan.store_address.clone(),
                     name: format!("{}-{}-{}", self.plan.id.job, operator.id, self.plan.id.index),
+                    warnings: self.lookup_warnings.clone(),
                 })?;
                 let (output, rows) = (Arc::clone(&operator.schema), BatchLimits::default().rows);
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
