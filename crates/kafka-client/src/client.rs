@@ -105,20 +105,32 @@ impl Client {
     pub async fn offsets(&self, partitions: &[TopicPartition], at: OffsetAt) -> Result<BTreeMap<TopicPartition, i64>> {
         let timestamp = match at {
             OffsetAt::Earliest => EARLIEST,
-            OffsetAt::Latest => LATEST,
+            OffsetAt::Latest | OffsetAt::HighWatermark => LATEST,
             OffsetAt::Timestamp(ms) => ms.max(0),
         };
-        let mut offsets = self.offsets_of(partitions, timestamp).await?;
+        // With `read_committed`, a broker ignores everything after the oldest open transaction, also when it searches by time.
+        let read_committed = at == OffsetAt::Latest && self.config().read_committed;
+        let mut offsets = self.offsets_of(partitions, timestamp, read_committed).await?;
         // Where nothing is as new, -1.
         let behind: Vec<TopicPartition> =
             offsets.iter().filter(|(_, offset)| **offset < 0).map(|(partition, _)| partition.clone()).collect();
         if !behind.is_empty() {
-            offsets.extend(self.offsets_of(&behind, LATEST).await?);
+            offsets.extend(self.offsets_of(&behind, LATEST, read_committed).await?);
         }
         Ok(offsets)
     }
 
-    async fn offsets_of(&self, partitions: &[TopicPartition], timestamp: i64) -> Result<BTreeMap<TopicPartition, i64>> {
+    /// Returns the leader epoch of a partition according to the latest lookup, if the brokers report one.
+    pub fn leader_epoch(&self, partition: &TopicPartition) -> Option<i32> {
+        self.cluster.reported_leader(partition).ok()?.epoch
+    }
+
+    async fn offsets_of(
+        &self,
+        partitions: &[TopicPartition],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut found = BTreeMap::new();
         let mut retry = self.cluster.retry();
         loop {
@@ -127,7 +139,7 @@ impl Client {
                 return Ok(found);
             }
             let asked = match self.cluster.by_leader(&missing).await {
-                Ok(groups) => self.offsets_by(&groups, timestamp).await,
+                Ok(groups) => self.offsets_by(&groups, timestamp, read_committed).await,
                 Err(error) => Err(error),
             };
             match asked {
@@ -146,12 +158,13 @@ impl Client {
         &self,
         groups: &BTreeMap<i32, Vec<&TopicPartition>>,
         timestamp: i64,
+        read_committed: bool,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut found = BTreeMap::new();
         for (leader, partitions) in groups {
             let topics = by_topic(partitions.iter().copied(), |partition| {
                 // The epoch makes a broker reject the request if it has missed an election.
-                let epoch = self.cluster.reported_leader(partition).ok().and_then(|leader| leader.epoch);
+                let epoch = self.leader_epoch(partition);
                 ListOffsetsPartition::default()
                     .with_partition_index(partition.partition)
                     .with_current_leader_epoch(epoch.unwrap_or(-1))
@@ -162,7 +175,7 @@ impl Client {
             };
             let request = ListOffsetsRequest::default()
                 .with_replica_id((-1).into())
-                .with_isolation_level(self.config().read_committed.into())
+                .with_isolation_level(read_committed.into())
                 .with_topics(topics.into_iter().map(topic).collect());
             let answer = self.cluster.ask(To::Broker(*leader), (2, 7), &request, answers::offsets).await?;
             for (partition, (_, code, offset)) in each(answer, |(number, ..)| *number) {

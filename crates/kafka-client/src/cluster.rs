@@ -31,7 +31,7 @@ const IDLE_MAX: usize = 8;
 /// If an address has not accepted a connection after this time, the next one is tried as well.
 const CONNECT_STAGGER: Duration = Duration::from_millis(500);
 /// The number of brokers that take turns as the contact. It is small, so that a client does not log in to all of a large cluster.
-const CONTACTS: usize = 3;
+pub(crate) const CONTACTS: usize = 3;
 /// The longest time for which one broker stays the contact.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(60);
 /// Leaders are looked up again after this time, or after `metadata.max.age.ms` if that is shorter.
@@ -176,6 +176,17 @@ impl Cluster {
         self.doubts_contact.store(true, Ordering::Relaxed);
     }
 
+    /// Sends the next requests that any broker can answer to this one.
+    pub(crate) fn set_contact(&self, broker: i32) {
+        self.doubts_contact.store(false, Ordering::Relaxed);
+        self.known.lock().contact = Some((broker, Instant::now()));
+    }
+
+    /// Returns the brokers of the latest metadata.
+    pub(crate) fn known_brokers(&self) -> Vec<i32> {
+        self.known.lock().brokers.keys().copied().collect()
+    }
+
     pub(crate) fn give_back(&self, broker: i32, connection: Connection) {
         let mut idle = self.idle.lock();
         let kept = idle.entry(broker).or_default();
@@ -199,11 +210,7 @@ impl Cluster {
 
     /// Learns about all topics, or the named ones. `creates` makes brokers create them that do so by themselves.
     pub(crate) async fn refresh(&self, topics: Option<&[&str]>, creates: bool) -> Result<Vec<TopicMetadata>> {
-        let named = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-        let request = MetadataRequest::default()
-            .with_topics(topics.map(|names| names.iter().map(named).collect()))
-            .with_allow_auto_topic_creation(creates);
-        let found = self.ask(To::Anybody, (4, 12), &request, answers::metadata).await?;
+        let found = self.metadata_according_to(To::Anybody, topics, creates).await?;
         let mut known = self.known.lock();
         known.controller = found.controller;
         // A cluster that is starting may not know its members yet.
@@ -218,6 +225,20 @@ impl Cluster {
         let now = Instant::now();
         found.topics.iter().for_each(|topic| known.leaders.update(topic, now));
         Ok(found.topics)
+    }
+
+    /// Asks a particular broker for metadata, without updating the cache.
+    pub(crate) async fn metadata_according_to(
+        &self,
+        broker: To,
+        topics: Option<&[&str]>,
+        creates: bool,
+    ) -> Result<answers::Metadata> {
+        let named = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+        let request = MetadataRequest::default()
+            .with_topics(topics.map(|names| names.iter().map(named).collect()))
+            .with_allow_auto_topic_creation(creates);
+        self.ask(broker, (4, 12), &request, answers::metadata).await
     }
 
     /// Who leads a partition, as far as is known.
@@ -287,7 +308,7 @@ impl Cluster {
     /// All brokers.
     pub(crate) async fn brokers(&self) -> Result<Vec<i32>> {
         self.refresh(Some(&[]), false).await?;
-        Ok(self.known.lock().brokers.keys().copied().collect())
+        Ok(self.known_brokers())
     }
 
     /// Who creates and deletes topics.

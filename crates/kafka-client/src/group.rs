@@ -66,7 +66,7 @@ impl Client {
 
     fn position_of(&self, partition: &TopicPartition, committed: &answers::Committed) -> Position {
         // An epoch above the leader's was copied from another log. A reader would wait for it forever.
-        let current = self.cluster.reported_leader(partition).ok().and_then(|leader| leader.epoch);
+        let current = self.leader_epoch(partition);
         let leader_epoch = committed.epoch.filter(|epoch| current.is_none_or(|current| *epoch <= current));
         // Consumers also commit the leader's epoch with an offset that they have only looked up.
         Position { offset: committed.offset, leader_epoch, is_epoch_inferred: true, topic_id: None }

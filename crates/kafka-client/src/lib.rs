@@ -41,6 +41,7 @@ mod cluster;
 pub mod config;
 mod connection;
 mod failure;
+mod fenced;
 mod group;
 mod leaders;
 mod producer;

@@ -107,6 +107,8 @@ pub enum OffsetAt {
     Earliest,
     /// Behind the last record: with `isolation.level=read_committed`, behind the last one that is decided.
     Latest,
-    /// The first record with this timestamp or a later one, in ms since 1970; the end if there is none.
+    /// After the last record, including those of open transactions, at any isolation level.
+    HighWatermark,
+    /// The first record with this timestamp or a later one, in ms since 1970; the high watermark if there is none.
     Timestamp(i64),
 }

@@ -40,6 +40,8 @@ struct View {
     log: Vec<(i32, u8)>,
     /// Whether the broker knows where epochs end.
     has_epoch_cache: bool,
+    /// The broker that the controller has fenced, as far as this broker knows.
+    fenced: Option<usize>,
 }
 
 /// Stands for a record that compaction has removed, without a trace of its epoch.
@@ -158,14 +160,22 @@ impl Brokers {
             .with_name(Some(topic_name()))
             .with_topic_id(vec![view.topic_id; 16].try_into().unwrap())
             .with_partitions(vec![partition]);
-        MetadataResponse::default().with_brokers(vec![broker(0), broker(1)]).with_topics(vec![topic])
+        let brokers = (0..2).filter(|id| view.fenced != Some(*id)).map(broker).collect();
+        MetadataResponse::default().with_brokers(brokers).with_topics(vec![topic])
     }
 }
 
 impl View {
     /// Broker 0 leads in epoch 0, and has the values 1 to 4.
     fn initial() -> Self {
-        Self { topic_id: 1, leader: 0, epoch: 0, log: vec![(0, 1), (0, 2), (0, 3), (0, 4)], has_epoch_cache: true }
+        Self {
+            topic_id: 1,
+            leader: 0,
+            epoch: 0,
+            log: vec![(0, 1), (0, 2), (0, 3), (0, 4)],
+            has_epoch_cache: true,
+            fenced: None,
+        }
     }
 
     /// Broker 1 was elected with the first `kept` records, and has received 11 to 13 since.
@@ -356,4 +366,17 @@ async fn a_silent_bootstrap_address_does_not_block_the_others() {
     let client = client(&format!("{},127.0.0.1:{}", silent.local_addr().unwrap(), brokers.ports[0]));
     let topics = tokio::time::timeout(DEADLINE, client.topics()).await.unwrap().unwrap();
     assert_eq!(topics[0].id.unwrap().to_string(), "AQEBAQEBAQEBAQEBAQEBAQ");
+}
+
+#[tokio::test]
+async fn a_new_client_ignores_a_bootstrap_broker_that_the_cluster_has_fenced() {
+    let brokers = Brokers::start(View::initial()).await;
+    brokers.views.lock()[1] = View { fenced: Some(0), ..View::elected(4) };
+    // Each client picks its first contact at random.
+    for _ in 0..16 {
+        let client = brokers.client();
+        client.avoid_fenced_brokers().await.unwrap();
+        client.describe(&["t"]).await.unwrap();
+        assert_eq!(client.leader_epoch(&TopicPartition::new("t", 0)), Some(1));
+    }
 }

@@ -178,6 +178,11 @@ async fn others_end_transactions(kafka: &Kafka) {
     assert_eq!(error.code, Code::FailedPrecondition);
     drop(producer);
     assert!(read(&client, "moved").await.is_empty());
+    let partitions = [0, 1, 2].map(|partition| TopicPartition::new("moved", partition));
+    for (at, expected) in [(OffsetAt::Latest, 0), (OffsetAt::HighWatermark, 300), (OffsetAt::Timestamp(i64::MAX), 300)]
+    {
+        assert_eq!(client.offsets(&partitions, at).await.unwrap().values().sum::<i64>(), expected, "{at:?}");
+    }
     let open = client.open_transactions("moved-").await.unwrap();
     assert_eq!(open.iter().map(|open| open.stage).collect::<Vec<_>>(), [Stage::Open; 3]);
     assert!(open.iter().zip(&prepared).all(|(open, prepared)| {

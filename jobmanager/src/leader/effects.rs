@@ -8,6 +8,7 @@ use weir_service::failpoint;
 use weir_state::manifest::Manifest;
 use weir_types::deployment::Placement;
 use weir_types::ids::{JobId, SnapshotId};
+use weir_types::job::JobChange;
 use weir_types::{Code, Result};
 
 use super::{Leader, Then, prepare};
@@ -88,6 +89,11 @@ impl Leader {
             }),
             Effect::SettleOutput(record, settlement) => self.decide(async move {
                 let settled = output::settle(&store, &record, &settlement).await;
+                // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
+                // start from old offsets and repeat its exactly-once output.
+                if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
+                    sources::finish(&record).await;
+                }
                 Decide::OutputSettled { job: record.id, settlement, settled }
             }),
             Effect::KeepPositions(record, entry) => self.decide(async move {

@@ -9,6 +9,7 @@ use weir_store_client::StoreClient;
 use weir_types::deployment::SplitAssignment;
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
+use weir_types::job::JobState;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
@@ -153,8 +154,18 @@ pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &S
     Ok(())
 }
 
+/// Tells the connectors that a job has read all of its input and committed its output.
+pub(crate) async fn finish(job: &JobRecord) {
+    for (connector, sources) in by_connector(job) {
+        connector.finish(&sources).await;
+    }
+}
+
 /// Drops what a job that has ended held by itself.
 pub(crate) async fn delete_groups(store: &StoreClient, job: &JobRecord) {
+    if job.state == JobState::Finished {
+        finish(job).await;
+    }
     for (connector, sources) in by_connector(job) {
         connector.end(store, &sources).await;
     }

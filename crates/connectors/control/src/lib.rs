@@ -160,6 +160,9 @@ pub trait Control: Send + Sync {
         Ok(())
     }
 
+    /// Records outside of Weir that a job has read all of its input, after its output is committed. It may be called repeatedly.
+    async fn finish(&self, _sources: &JobSources<'_>) {}
+
     /// A job has ended: what it held by itself goes.
     async fn end(&self, _store: &StoreClient, _sources: &JobSources<'_>) {}
 

@@ -4,7 +4,7 @@
 //! succeeds or a sink reports lost rows, even if the job, its TaskManagers or this JobManager end. An attempt is deployed only after
 //! the transactions of older attempts are settled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::control::SubtaskStatus;
 use weir_types::deployment::{Placement, SubtaskState};
@@ -120,6 +120,15 @@ impl Core {
             self.schedule(turn, scheduler::Event::Failed(job.clone(), error.clone()));
         }
         self.on_changed(turn, reply);
+    }
+
+    /// Cleans up again after subtasks that ended later than their job. A TaskManager that was paused or cut off may have opened a
+    /// transaction after the job's last settlement, which would block consumers until its timeout.
+    pub(super) fn clean_up_after(&self, turn: &mut Turn<'_>, statuses: &[SubtaskStatus]) {
+        let ended = statuses.iter().filter(|status| status.state.is_terminal());
+        for job in ended.map(|status| &status.subtask.job).collect::<BTreeSet<_>>() {
+            self.forget_output(turn, job);
+        }
     }
 
     /// Removes the marker files of a job that has ended and whose output is settled.

@@ -99,6 +99,7 @@ impl Core {
         self.repeat_outcomes(turn, &task_manager, &statuses);
         self.repeat_splits(turn, &task_manager, &statuses);
         self.sweeps.remind(turn, &self.sessions, &task_manager);
+        self.clean_up_after(turn, &statuses);
         for status in &mut statuses {
             self.suspect(turn, status);
             self.note_final_transactions(status);
@@ -180,6 +181,7 @@ impl Core {
                 }
             }
             FromTaskManager::Status(mut status) => {
+                self.clean_up_after(turn, std::slice::from_ref(&status));
                 self.suspect(turn, &mut status);
                 self.note_final_transactions(&mut status);
                 if let SubtaskState::Failed(error) = &status.state {

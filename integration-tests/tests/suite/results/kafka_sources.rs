@@ -8,7 +8,7 @@ use serde_json::json;
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
-use weir_kafka_client::TopicPartition;
+use weir_kafka_client::{NewRecord, Producer, TopicPartition};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 
 use crate::support::{covering, has_read, submit};
@@ -140,4 +140,55 @@ async fn a_bounded_job_starts_unnamed_partitions_at_its_group_and_commits_its_en
         assert!(Instant::now() < deadline, "the end offsets are not committed");
     }
     assert_eq!(committed("kept").await, at_first);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_offsets_of_an_exactly_once_job_are_committed_although_its_jobmanager_dies() {
+    let Some(topics) = Topics::start(&[("in", 1), ("out", 1)]).await else { return };
+    let mut cluster = Cluster::start(1, 2);
+    append(&topics, "in", 0, 0..10).await;
+    let reached = cluster.path("reached");
+    cluster.kill("jobmanager");
+    cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("output.committed={reached}"))]);
+    let options =
+        format!("'topic' = 'in', 'properties.group.id' = 'g', 'scan.bounded.mode' = 'latest-offset', {EARLIEST}");
+    let script = script(&topics, &topics.brokers, &options)
+        .replace("'topic' = 'out'", "'topic' = 'out', 'sink.delivery-guarantee' = 'exactly-once'");
+    submit(&cluster, &script, &[]);
+    cluster.ended("jobmanager");
+    assert!(std::path::Path::new(&reached).exists());
+    assert_eq!(written(&topics).await, Vec::from_iter(0..10));
+    let partition = TopicPartition::new("in", 0);
+    let committed = topics.client.committed("g", std::slice::from_ref(&partition)).await.expect("offsets");
+    assert_eq!(committed, BTreeMap::from([(partition, 10)]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_is_opened_after_its_job_has_ended_is_aborted() {
+    let Some(topics) = Topics::start(&[("in", 1), ("out", 1)]).await else { return };
+    let cluster = Cluster::start(1, 2);
+    append(&topics, "in", 0, 0..10).await;
+    let script = script(&topics, &topics.brokers, &format!("'topic' = 'in', {EARLIEST}"))
+        .replace("'topic' = 'out'", "'topic' = 'out', 'sink.delivery-guarantee' = 'exactly-once'");
+    let job = submit(&cluster, &script, &[]);
+    has_read(&cluster, &job, 10).await;
+    topics.something_undecided().await;
+    let open = topics.client.open_transactions("weir-").await.expect("transactions");
+    cluster.freeze("tm-1");
+    job_until(&cluster, &job, "the TaskManager is lost", |job| {
+        job.summary.as_ref().is_some_and(|job| job.state() != JobState::Running)
+    })
+    .await;
+    assert_eq!(cluster.weir(&["cancel", &job]).code, 0);
+    topics.nothing_undecided().await;
+
+    // The test acts as the paused subtask, which would lose the race against its cancellation in some runs.
+    let mut producer = Producer::open(&topics.client).await.expect("a producer");
+    let (writer, _barrier) = open[0].prepared.transactional_id.rsplit_once('.').expect("a numbered id");
+    producer.begin(&format!("{writer}.7")).await.expect("a transaction");
+    producer.send(&NewRecord { topic: "out", value: Some(b"{}"), ..NewRecord::default() }).await.expect("a record");
+    producer.flush().await.expect("an acknowledgement");
+    cluster.thaw("tm-1");
+    topics.nothing_undecided().await;
+    assert_eq!(written(&topics).await, [0_u64; 0]);
 }

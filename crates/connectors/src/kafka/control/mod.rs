@@ -69,7 +69,7 @@ impl Control for Kafka {
         Ok(())
     }
 
-    async fn end(&self, _store: &StoreClient, sources: &JobSources<'_>) {
+    async fn finish(&self, sources: &JobSources<'_>) {
         offsets::commit_ends(sources).await;
     }
 

@@ -13,7 +13,6 @@ use weir_coordination::restore::Extent;
 use weir_kafka_client::{Client, OffsetAt, Position as LogPosition, Topic, TopicId, TopicPartition};
 use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, Operator, OperatorSpec};
-use weir_types::job::JobState;
 use weir_types::snapshot::{OffsetContext, SourcePositions, SplitPosition};
 use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
@@ -34,6 +33,7 @@ struct Subscribed {
 impl Subscribed {
     async fn of(client: &Client, table: &ConnectorSpec) -> Result<Self> {
         let wanted = Topics::of(table).map_err(|refusal| *refusal.error)?;
+        client.avoid_fenced_brokers().await?;
         let topics: Vec<Topic> = match &wanted {
             Topics::Named(names) => client.describe(&names.iter().map(String::as_str).collect::<Vec<_>>()).await?,
             Topics::Matching(_) => {
@@ -94,7 +94,7 @@ fn empty_splits(splits: &[SplitPosition]) -> Result<Offsets> {
 }
 
 async fn log_ends(client: &Client, of: &Offsets) -> Result<Offsets> {
-    client.offsets(&of.keys().cloned().collect::<Vec<_>>(), OffsetAt::Latest).await
+    client.offsets(&of.keys().cloned().collect::<Vec<_>>(), OffsetAt::HighWatermark).await
 }
 
 /// Partitions that the source does not know, at their beginnings.
@@ -129,7 +129,7 @@ async fn positions(
 ) -> Result<Positions> {
     match at {
         Position::Earliest => look_up(client, partitions, OffsetAt::Earliest).await,
-        Position::Latest => look_up(client, partitions, OffsetAt::Latest).await,
+        Position::Latest => look_up(client, partitions, OffsetAt::HighWatermark).await,
         Position::Time(time) => look_up(client, partitions, OffsetAt::Timestamp(*time)).await,
         Position::Group => client.committed_positions(&group(table, name), partitions).await,
         Position::Offsets(offsets) => {
@@ -165,7 +165,7 @@ async fn with_defaults(
     let Some(first) = missing.first() else { return Ok(from) };
     let is_named = matches!(start(table), Ok(Position::Offsets(_)));
     let at = match OffsetReset::of(table)? {
-        Some(OffsetReset::Latest) => OffsetAt::Latest,
+        Some(OffsetReset::Latest) => OffsetAt::HighWatermark,
         Some(OffsetReset::Earliest) => OffsetAt::Earliest,
         Some(OffsetReset::ByDuration(age)) => {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -193,7 +193,7 @@ pub(super) async fn extents(client: &Client, source: &Reads<'_>) -> Result<BTree
 
 async fn extents_of(client: &Client, partitions: &[TopicPartition]) -> Result<BTreeMap<String, Extent>> {
     let first = client.offsets(partitions, OffsetAt::Earliest).await?;
-    let last = client.offsets(partitions, OffsetAt::Latest).await?;
+    let last = client.offsets(partitions, OffsetAt::HighWatermark).await?;
     let extent = |(partition, head): (TopicPartition, i64)| {
         let end = last.get(&partition).copied().unwrap_or(head);
         (name_of(&partition), Extent { head: unsigned(head), end: unsigned(end) })
@@ -249,7 +249,7 @@ impl Gaps {
         }
         self.descriptions.dedup();
         let extents = extents_of(client, &unchanged).await?;
-        for SplitPosition { split, offset, .. } in splits {
+        for position @ SplitPosition { split, offset, .. } in splits {
             let Some(Extent { head, end }) = extents.get(split) else { continue };
             if offset < head {
                 let gone = head - offset;
@@ -258,12 +258,28 @@ impl Gaps {
                 ));
                 self.highest_head = self.highest_head.max(*head);
             } else if offset > end {
+                check_leader_is_current(client, position)?;
                 self.descriptions.push(format!(
                     "partition {split} is not the one that was read: it ends at {end}, the snapshot is at {offset}"
                 ));
             }
         }
         Ok(())
+    }
+}
+
+/// Fails with a retryable error if the broker that answered has missed an election which the snapshot has seen (KIP-320). Its log
+/// may be shorter than the real one, so it is no evidence against the snapshot.
+fn check_leader_is_current(client: &Client, split: &SplitPosition) -> Result<()> {
+    let position = LogPosition::of(split)?;
+    // Without a topic id, a lower epoch may also belong to a re-created topic.
+    let seen = position.topic_id.and(position.leader_epoch);
+    match client.leader_epoch(&partition_of(split)?).zip(seen) {
+        Some((reported, seen)) if reported < seen => {
+            Err(Error::unavailable(format!("the brokers report an outdated leader of partition {}", split.split))
+                .with_detail(format!("its leader epoch is {reported}, and the snapshot has records of epoch {seen}")))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -296,7 +312,7 @@ pub(super) async fn commit(client: &Client, source: &Reads<'_>, positions: &[Sou
 pub(super) async fn commit_ends(sources: &JobSources<'_>) {
     let is_query_result =
         |operator: &Operator| matches!(&operator.spec, OperatorSpec::Sink(sink) if sink.connector.kind == client::KIND);
-    if sources.job.state != JobState::Finished || sources.job.graph.operators.iter().any(is_query_result) {
+    if sources.job.graph.operators.iter().any(is_query_result) {
         return;
     }
     for source in &sources.reads {
