@@ -182,6 +182,9 @@ pub struct OffsetContext {
     /// The version of the log in which the offset was reached, for example a Kafka leader epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub epoch: Option<u32>,
+    /// Whether `epoch` is only an upper bound, because no record before the offset has been read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_epoch_inferred: bool,
 }
 
 impl OffsetContext {
@@ -420,7 +423,7 @@ mod tests {
         let earlier = r#"{"split":"t-0","offset":5,"end":null,"watermark_ms":7,"finished":false}"#;
         let mut position: SplitPosition = serde_json::from_str(earlier).unwrap();
         assert_eq!(serde_json::to_string(&position).unwrap(), earlier);
-        position.context = OffsetContext { log_id: Some("id".to_owned()), epoch: Some(3) };
+        position.context = OffsetContext { log_id: Some("id".to_owned()), epoch: Some(3), is_epoch_inferred: false };
         let json = serde_json::to_string(&position).unwrap();
         assert_eq!(serde_json::from_str::<SplitPosition>(&json).unwrap(), position);
     }

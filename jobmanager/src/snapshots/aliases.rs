@@ -125,7 +125,7 @@ mod tests {
     }
 
     fn split(name: &str, log_id: Option<&str>) -> SplitPosition {
-        let context = OffsetContext { log_id: log_id.map(str::to_owned), epoch: None };
+        let context = OffsetContext { log_id: log_id.map(str::to_owned), ..OffsetContext::default() };
         SplitPosition { context, ..SplitPosition::new(name.to_owned(), 0, None) }
     }
 

@@ -232,7 +232,7 @@ impl TryFrom<pb::Registered> for Registered {
 impl From<&SplitPosition> for pb::SplitPosition {
     fn from(position: &SplitPosition) -> Self {
         let SplitPosition { split, offset, watermark_ms, finished, end, context } = position;
-        let OffsetContext { log_id, epoch } = context.clone();
+        let OffsetContext { log_id, epoch, is_epoch_inferred } = context.clone();
         Self {
             split: split.clone(),
             offset: *offset,
@@ -241,14 +241,16 @@ impl From<&SplitPosition> for pb::SplitPosition {
             end: *end,
             log_id,
             epoch,
+            is_epoch_inferred,
         }
     }
 }
 
 impl From<pb::SplitPosition> for SplitPosition {
     fn from(position: pb::SplitPosition) -> Self {
-        let pb::SplitPosition { split, offset, watermark_ms, finished, end, log_id, epoch } = position;
-        Self { split, offset, watermark_ms, finished, end, context: OffsetContext { log_id, epoch } }
+        let pb::SplitPosition { split, offset, watermark_ms, finished, end, log_id, epoch, is_epoch_inferred } =
+            position;
+        Self { split, offset, watermark_ms, finished, end, context: OffsetContext { log_id, epoch, is_epoch_inferred } }
     }
 }
 

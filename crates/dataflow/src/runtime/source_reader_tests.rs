@@ -44,7 +44,7 @@ impl Source for Deleted {
     }
 
     fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {
-        Some((9, OffsetContext { log_id: None, epoch: Some(2) }))
+        Some((9, OffsetContext { epoch: Some(2), ..OffsetContext::default() }))
     }
 
     fn is_absent(&self, _split: usize) -> bool {

@@ -5,9 +5,6 @@ use weir_types::{Error, Result};
 
 use crate::topic::TopicId;
 
-/// Marks an inferred epoch in a snapshot. Leader epochs have 31 bits, so the highest bit is free.
-const INFERRED: u32 = 1 << 31;
-
 /// A position in a partition. With its epoch and topic id, a reader detects that the offset now refers to other records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
@@ -32,21 +29,23 @@ impl Position {
     /// # Errors
     /// `INVALID_ARGUMENT` if the offset or the log id cannot be Kafka's.
     pub fn of(split: &SplitPosition) -> Result<Self> {
-        let OffsetContext { log_id, epoch } = &split.context;
+        let OffsetContext { log_id, epoch, is_epoch_inferred } = &split.context;
         let too_large = |_| Error::invalid(format!("{} is not an offset of a Kafka topic", split.offset));
         Ok(Self {
             offset: split.offset.try_into().map_err(too_large)?,
-            leader_epoch: epoch.and_then(|epoch| (epoch & !INFERRED).try_into().ok()),
-            is_epoch_inferred: epoch.is_some_and(|epoch| epoch & INFERRED != 0),
+            leader_epoch: epoch.and_then(|epoch| epoch.try_into().ok()),
+            is_epoch_inferred: *is_epoch_inferred,
             topic_id: log_id.as_deref().map(str::parse).transpose()?,
         })
     }
 
     /// Returns the epoch and the topic id as a snapshot stores them.
     pub fn context(&self) -> OffsetContext {
-        let mark = if self.is_epoch_inferred { INFERRED } else { 0 };
-        let epoch = self.leader_epoch.and_then(|epoch| u32::try_from(epoch).ok()).map(|epoch| epoch | mark);
-        OffsetContext { log_id: self.topic_id.map(|id| id.to_string()), epoch }
+        OffsetContext {
+            log_id: self.topic_id.map(|id| id.to_string()),
+            epoch: self.leader_epoch.and_then(|epoch| epoch.try_into().ok()),
+            is_epoch_inferred: self.is_epoch_inferred,
+        }
     }
 }
 

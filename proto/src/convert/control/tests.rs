@@ -19,7 +19,7 @@ fn acknowledgement() -> SubtaskSnapshot {
         live_from: Some(-4),
         blocks: vec![block],
     };
-    let context = OffsetContext { log_id: Some("id".into()), epoch: Some(0) };
+    let context = OffsetContext { log_id: Some("id".into()), epoch: Some(0), is_epoch_inferred: true };
     let split = SplitPosition { finished: true, context, ..SplitPosition::new("p-0".into(), 5, Some(9)) };
     let operator = OperatorSnapshot {
         uid: "u".into(),

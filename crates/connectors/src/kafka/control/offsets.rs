@@ -48,11 +48,11 @@ impl Subscribed {
     }
 
     fn context(&self, partition: &TopicPartition) -> OffsetContext {
-        OffsetContext { log_id: self.ids.get(&*partition.topic).map(TopicId::to_string), epoch: None }
+        OffsetContext { log_id: self.ids.get(&*partition.topic).map(TopicId::to_string), ..OffsetContext::default() }
     }
 
     fn split(&self, partition: &TopicPartition, from: LogPosition) -> SplitPosition {
-        let context = OffsetContext { epoch: from.context().epoch, ..self.context(partition) };
+        let context = OffsetContext { log_id: self.context(partition).log_id, ..from.context() };
         SplitPosition { context, ..SplitPosition::new(name_of(partition), unsigned(from.offset), None) }
     }
 }
@@ -318,7 +318,7 @@ pub(super) async fn commit_ends(sources: &JobSources<'_>) {
     for source in &sources.reads {
         let at_end = |split: &SplitPosition| {
             // The epoch belongs to the start offset. With the end offset, it would look like a truncation.
-            let context = OffsetContext { epoch: None, ..split.context.clone() };
+            let context = OffsetContext { log_id: split.context.log_id.clone(), ..OffsetContext::default() };
             Some(SplitPosition { offset: split.end?, context, ..split.clone() })
         };
         let splits = source.source.splits.iter().filter_map(at_end).collect();
