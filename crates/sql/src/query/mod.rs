@@ -6,6 +6,7 @@
 mod aggregate;
 mod binder;
 mod compared;
+mod count_divisors;
 mod empty_aggregate;
 mod from;
 mod group_names;

@@ -13,6 +13,7 @@ use datafusion::prelude::Expr;
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 
+use super::empty_aggregate::Needed;
 use super::keyed::Rows;
 use super::scalar::Scalars;
 use super::subquery::Asks;
@@ -44,7 +45,7 @@ struct Pair {
 impl Scalars<'_> {
     pub(super) fn quantified(&self, cx: Context<'_>, asks: &Asks<'_>) -> Result<Value> {
         let Rows { rel, row, .. } = self.binder.rows(cx.scope, asks.subquery, cx.at)?;
-        let rel = self.binder.with_empty_aggregates(rel, row, asks.needed());
+        let rel = self.binder.with_empty_aggregates(rel, row, Needed::Values);
         let wanted = asks.wanted(Context { overs: None, ..cx }, rel.columns.len())?;
         let schema = numbered_schema(&rel.columns)?;
         let pair = |(index, (wanted, found)): (usize, (Value, &Column))| {

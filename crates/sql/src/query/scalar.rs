@@ -300,12 +300,6 @@ fn value_of_nothing(rel: &Rel, keys: usize) -> Result<Option<Expr>> {
     })
 }
 
-/// Whether an expression over the results of an aggregate fails for an empty input.
-pub(super) fn fails_without_rows(expr: &Expr, aggregate: &Rel) -> bool {
-    let Kind::Group { keys, calls, .. } = &aggregate.kind else { return false };
-    !without_rows(expr, aggregate, (keys.len(), calls)).is_ok_and(|value| is_computable(&value))
-}
-
 /// An expression over an aggregate with so many keys and these calls, in which counts are 0 and all other columns NULL.
 fn without_rows(value: &Expr, input: &Rel, (keys, calls): (usize, &[Call])) -> Result<Expr> {
     let mut failed = None;

@@ -12,6 +12,7 @@ use weir_types::Result;
 use weir_types::graph::JoinKind;
 
 use super::binder::{Binder, Source};
+use super::count_divisors::CountDivisors;
 use super::empty_aggregate::Needed;
 use super::hints::{StateTtls, has_join_order, uid_hint};
 use super::projection::{looks_around, refuse_exotic};
@@ -34,10 +35,6 @@ pub(super) struct Asks<'e> {
 }
 
 impl Asks<'_> {
-    pub(super) fn needed(&self) -> Needed {
-        if self.value.is_some() { Needed::Values } else { Needed::Existence }
-    }
-
     /// What is compared with the rows of the subquery, which have so many columns.
     pub(super) fn wanted(&self, cx: Context<'_>, columns: usize) -> Result<Vec<Value>> {
         let wanted = match self.value {
@@ -127,7 +124,7 @@ impl Binder<'_> {
             let is_needless = asks.value.is_some() && !asks.negated && is_null_without_rows(&rel)?;
             let rel = match is_needless {
                 true => self.with_known_empty_result(self.with_empty_aggregates(rel, row, Needed::ValuesIfAny), row),
-                false => self.with_empty_aggregates(rel, row, asks.needed()),
+                false => self.with_empty_aggregates(rel, row, Needed::Values),
             };
             let value = |(index, found): (usize, &Column)| {
                 Value::new(column(width + index), found.data_type.clone(), found.nullable)
@@ -145,11 +142,18 @@ impl Binder<'_> {
         let hints = (uid_hint(&select.optimizer_hints, at)?, ttls.rest()?);
         let (columns, relations) = around(outer.scope(), &inner);
         let cx = self.context(Scope { columns: &columns, relations: &relations }, at);
-        let on =
-            select.selection.iter().map(|condition| Ok(cx.condition(condition)?.expr)).collect::<Result<Vec<_>>>()?;
+        let divisors = CountDivisors::after(&outer.rel.columns, &inner.rel);
+        let mut on = Vec::new();
+        if let Some(condition) = &select.selection {
+            let mut condition = cx.condition(condition)?.expr;
+            divisors.guard(&mut condition);
+            on.push(condition);
+        }
         let mut values = Vec::new();
         for item in self.expand(&select.projection, &inner, at)? {
-            values.push(item.bind(cx, width)?);
+            let mut value = item.bind(cx, width)?;
+            value.nullable |= divisors.guard(&mut value.expr);
+            values.push(value);
         }
         if row.read_by(&inner.rel).is_empty() {
             return Ok(Asked { rel: inner.rel, on, values, hints });
