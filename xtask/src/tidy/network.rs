@@ -29,7 +29,7 @@ const EXCEPTIONS: [&str; 5] = [
     "crates/kafka-client/src/connection/mod.rs",
     "crates/kafka-client/src/connection/token.rs",
     // Schema registries.
-    "crates/connectors/src/format/avro/registry.rs",
+    "crates/connectors/src/format/registry/mod.rs",
     // The keys of whoever issues people's tokens.
     "jobmanager/src/access/issuer.rs",
     // Sends nothing: it asks the system which address this machine has towards a JobManager.

@@ -12,6 +12,10 @@ use weir_types::connector::{CHANGELOG_MODE, DEBEZIUM_JSON, Format, OptionKind, O
 
 /// The option that says what numbers in columns of times count.
 pub const TIMESTAMP_UNIT: &str = "json.timestamp-unit";
+/// The option that gives numbers in TIME columns another unit than those in TIMESTAMP columns.
+pub const TIME_UNIT: &str = "json.time-unit";
+/// The option that gives the unit of numbers in DATE columns.
+pub const DATE_UNIT: &str = "json.date-unit";
 
 const ON_ERROR: &str = "read values that do not fit as NULL, and count and skip what is no record, instead of failing the job; default false";
 const FOR_FLINK: &str = "taken for Flink's sake: maps have no NULL keys, and decimals are always written plainly";
@@ -51,6 +55,18 @@ const NUMBERS_COUNT: OptionSpec = OptionSpec::optional(
     "source: what numbers in columns of TIMESTAMP and TIME count; default the type's unit, if that can be meant",
 );
 
+const TIME_NUMBERS: OptionSpec = OptionSpec::optional(
+    TIME_UNIT,
+    OptionKind::Choice(&["s", "ms", "us", "ns"]),
+    "source: the unit of numbers in TIME columns; default 'json.timestamp-unit', or else the type's unit",
+);
+
+const DATE_NUMBERS: OptionSpec = OptionSpec::optional(
+    DATE_UNIT,
+    OptionKind::Choice(&["d", "s", "ms", "us", "ns"]),
+    "source: the unit of numbers in DATE columns; default days",
+);
+
 /// An object of JSON per row.
 pub static JSON: Format = Format::new(
     "json",
@@ -63,6 +79,8 @@ pub static JSON: Format = Format::new(
                 "source: every column must be in every record; default false",
             ),
             NUMBERS_COUNT,
+            TIME_NUMBERS,
+            DATE_NUMBERS,
             OptionSpec::optional(
                 "json.decode.json-parser.enabled",
                 OptionKind::Boolean,
@@ -231,6 +249,23 @@ pub static PROTOBUF: Format = Format::new(
             "protobuf.confluent.schema-ids",
             OptionKind::Text,
             "source: the schema ids in Confluent's headers that mean this message, with its indexes if they differ: '7;9:1;12:0.1'",
+        ),
+        OptionSpec::optional(
+            "protobuf.confluent.url",
+            OptionKind::Text,
+            "source: the schema registry against which Confluent's headers are verified; several addresses of it with commas",
+        ),
+        OptionSpec::secret("protobuf.confluent.basic-auth.user-info", "`name:password` for the registry"),
+        OptionSpec::secret("protobuf.confluent.bearer-auth.token", "a token for the registry"),
+        OptionSpec::optional(
+            "protobuf.confluent.ssl.truststore.location",
+            OptionKind::Text,
+            "a PEM file with the certificates to trust; default those of the system",
+        ),
+        OptionSpec::optional(
+            "protobuf.confluent.ssl.keystore.location",
+            OptionKind::Text,
+            "a PEM file with the certificate and key for the registry",
         ),
         OptionSpec::optional("protobuf.ignore-parse-errors", OptionKind::Boolean, ON_ERROR),
         OptionSpec::optional(

@@ -12,16 +12,21 @@ use weir_functions::nulls::NullsBuilder;
 use weir_functions::types;
 
 use super::json_text::Cursor;
+use super::times::Units;
 use super::{Columns, Flaw, scalars, times};
 
+const DOUBTFUL_DATE: &str = "a number in a DATE column gives a date before 1900 or after 2100, so it may not count days; set \
+    'json.date-unit' to 'd', 's', 'ms', 'us' or 'ns'";
+const DOUBTFUL_TIME: &str = "a number in a TIME column is read in the unit of the column's precision, but may count another one, \
+    such as Debezium's microseconds; set 'json.time-unit' to 's', 'ms', 'us' or 'ns'";
+const DOUBTFUL_TIMESTAMP: &str = "a number in a TIMESTAMP column is read in the unit of the column's precision, but may count \
+    another one; set 'json.timestamp-unit' to 's', 'ms', 'us' or 'ns'";
+
 /// How values that are no texts of their own were written, where somebody says so.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Written {
-    /// As the type has it.
-    #[default]
-    Plainly,
-    /// Numbers in columns of times count what a day has so many of.
-    Counting(i64),
+    /// Numbers in columns of dates and times have these units, or else the unit of their type.
+    Counting(Units),
     /// Strings are the unscaled value of a decimal of this scale, in base64. Numbers are never base64.
     Unscaled(i8),
 }
@@ -94,7 +99,7 @@ impl Column {
             field: Arc::clone(field),
             nulls: NullsBuilder::default(),
             values,
-            written: Written::default(),
+            written: Written::Counting(Units::default()),
             minute: times::Minute::default(),
         }
     }
@@ -203,8 +208,8 @@ impl Column {
     pub(super) fn push_number(&mut self, number: &str) -> bool {
         let fits = match &mut self.values {
             Values::Integers(values, count) => {
-                let counted = if let Written::Counting(per_day) = self.written { Some(per_day) } else { None };
-                push(values, count.of_number(number, counted))
+                let units = if let Written::Counting(units) = self.written { units } else { Units::default() };
+                push(values, count.of_number(number, units))
             }
             Values::Booleans(_) | Values::Bytes(..) => return false,
             Values::Texts(..) => return self.push_text(number),
@@ -213,13 +218,23 @@ impl Column {
         self.valid_if(fits)
     }
 
-    /// Whether the last value, which was a number, is a timestamp whose unit is not declared and may be another one.
+    /// Returns a warning if the last value, which was a number, is a date or time whose unit is not declared and may be another one.
     #[inline]
-    pub(super) fn is_last_unit_doubtful(&self) -> bool {
-        let (Values::Integers(values, Count::Instants(unit)), Written::Plainly) = (&self.values, self.written) else {
-            return false;
+    pub(super) fn unit_warning(&self) -> Option<&'static str> {
+        let (Values::Integers(values, count), Written::Counting(units)) = (&self.values, &self.written) else {
+            return None;
         };
-        values.last().is_some_and(|value| times::may_count_another_unit(*value, *unit))
+        let value = *values.last()?;
+        match *count {
+            Count::Days if units.date.is_none() && times::may_not_count_days(value) => Some(DOUBTFUL_DATE),
+            Count::TimeOfDay(unit) if units.time.is_none() && times::time_may_count_another_unit(value, unit) => {
+                Some(DOUBTFUL_TIME)
+            }
+            Count::Instants(unit) if units.timestamp.is_none() && times::may_count_another_unit(value, unit) => {
+                Some(DOUBTFUL_TIMESTAMP)
+            }
+            _ => None,
+        }
     }
 
     /// Appends a truth value; false if the column has none.
@@ -377,12 +392,12 @@ impl Count {
         }
     }
 
-    fn of_number(self, number: &str, counted: Option<i64>) -> Option<i64> {
+    fn of_number(self, number: &str, units: Units) -> Option<i64> {
         match self {
             Count::Ones(greatest) => scalars::integer(number).filter(|value| in_range(*value, greatest)),
-            Count::Days => times::date_of(number, counted),
-            Count::TimeOfDay(unit) => times::time_of(number, unit, counted),
-            Count::Instants(unit) => times::timestamp_of(number, unit, counted),
+            Count::Days => times::date_of(number, units),
+            Count::TimeOfDay(unit) => times::time_of(number, unit, units.time),
+            Count::Instants(unit) => times::timestamp_of(number, unit, units.timestamp),
         }
     }
 }

@@ -6,38 +6,46 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use arrow_schema::{DataType, SchemaRef};
+use weir_connector_kinds::formats::{DATE_UNIT, TIME_UNIT, TIMESTAMP_UNIT};
 use weir_dataflow::element::RowOp;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
 
-use super::columns::{Values, Written};
+use super::columns::{Count, Values, Written};
 use super::json_text::{Cursor, push_without_blanks};
 use super::members::Member;
 use super::rows::{Decoder, Misfits, Read, Rows};
-use super::{Column, Columns, Flaw, check_types, is_scalar, times};
+use super::times::{SECONDS_A_DAY, Units};
+use super::{Column, Columns, Flaw, check_types, is_scalar};
 
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "json.ignore-parse-errors";
-
-const UNIT: &str = "Say with 'json.timestamp-unit' what such numbers count: 's', 'ms', 'us' or 'ns'.";
-const DOUBTFUL_UNIT: &str = "a number in a TIMESTAMP column is read in the unit of the column's precision, but may count \
-    another one; set 'json.timestamp-unit' to 's', 'ms', 'us' or 'ns'";
 
 /// Whether JSON has values of a type.
 pub(super) fn has_type(data_type: &DataType) -> bool {
     is_scalar(data_type) || matches!(data_type, DataType::Struct(_) | DataType::List(_) | DataType::Map(..))
 }
 
-/// What numbers in columns of times count, if the table says so.
+/// The units that a table declares for numbers in columns of dates and times.
 pub(super) fn numbers(spec: &ConnectorSpec) -> Written {
-    match spec.text(weir_connector_kinds::TIMESTAMP_UNIT) {
-        Some("s") => Written::Counting(times::SECONDS_A_DAY),
-        Some("ms") => Written::Counting(times::SECONDS_A_DAY * 1000),
-        Some("us") => Written::Counting(times::SECONDS_A_DAY * 1_000_000),
-        Some("ns") => Written::Counting(times::SECONDS_A_DAY * 1_000_000_000),
-        _ => Written::Plainly,
-    }
+    let per_day = |option: &str| match spec.text(option)? {
+        "d" => Some(1),
+        "s" => Some(SECONDS_A_DAY),
+        "ms" => Some(SECONDS_A_DAY * 1000),
+        "us" => Some(SECONDS_A_DAY * 1_000_000),
+        "ns" => Some(SECONDS_A_DAY * 1_000_000_000),
+        _ => None,
+    };
+    let timestamp = per_day(TIMESTAMP_UNIT);
+    Written::Counting(Units { date: per_day(DATE_UNIT), time: per_day(TIME_UNIT).or(timestamp), timestamp })
+}
+
+/// The hint for a number that does not fit a column of dates or times.
+fn unit_hint(column: &Column) -> String {
+    let option =
+        if matches!(column.values, Values::Integers(_, Count::TimeOfDay(_))) { TIME_UNIT } else { TIMESTAMP_UNIT };
+    format!("Set '{option}' to the unit of such numbers: 's', 'ms', 'us' or 'ns'.")
 }
 
 /// A decoder of a table's rows.
@@ -62,16 +70,9 @@ pub(super) struct Objects {
     hasher: RandomState,
     /// Set when an object has no member for some column. Change formats reset and read it to detect partial rows.
     pub(super) lacked_column: bool,
-    unit_warning: WarningState,
-}
-
-/// The state of a warning that is raised once.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum WarningState {
-    #[default]
-    NotSeen,
-    Seen,
-    Raised,
+    /// The distinct warnings about units so far. The first `raised_warnings` of them have been raised.
+    unit_warnings: Vec<&'static str>,
+    raised_warnings: usize,
 }
 
 impl Read for Objects {
@@ -118,9 +119,9 @@ impl Objects {
     /// Raises the warnings about the values that were read since the last call.
     #[inline(always)]
     pub(super) fn raise_warnings(&mut self, rows: &mut Rows) {
-        if self.unit_warning == WarningState::Seen {
-            self.unit_warning = WarningState::Raised;
-            rows.warnings.push(DOUBTFUL_UNIT);
+        if self.raised_warnings < self.unit_warnings.len() {
+            rows.warnings.extend(&self.unit_warnings[self.raised_warnings..]);
+            self.raised_warnings = self.unit_warnings.len();
         }
     }
 
@@ -204,12 +205,16 @@ impl Objects {
             number => column.push_number(number),
         };
         if fits {
-            if self.unit_warning == WarningState::NotSeen && column.is_last_unit_doubtful() {
-                self.unit_warning = WarningState::Seen;
+            if let Some(warning) = column.unit_warning()
+                && !self.unit_warnings.contains(&warning)
+            {
+                self.unit_warnings.push(warning);
             }
             return Ok(());
         }
-        misfits.settle(column, word).map_err(|flaw| if column.is_temporal() { flaw.with_hint(UNIT) } else { flaw })
+        misfits
+            .settle(column, word)
+            .map_err(|flaw| if column.is_temporal() { flaw.with_hint(unit_hint(column)) } else { flaw })
     }
 
     /// An object or an array.

@@ -70,10 +70,10 @@ impl Columns {
         (members, filled)
     }
 
-    /// The next member of an object, which has so many before it; none behind the last one, whose end is passed over.
+    /// Reads the name of the member at index `before`. Returns `None` after the last member, and consumes the closing brace.
     ///
     /// # Errors
-    /// If something else than a member comes next.
+    /// If neither a member nor the end of the object comes next.
     #[inline(always)]
     pub(super) fn member(
         &mut self,

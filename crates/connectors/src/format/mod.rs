@@ -19,6 +19,7 @@ mod members;
 pub(crate) mod parquet;
 mod protobuf;
 mod raw;
+mod registry;
 pub(crate) mod rows;
 mod scalars;
 #[cfg(test)]
@@ -62,7 +63,7 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> R
         "avro" => avro::decoder(spec, schema),
         "avro-confluent" => avro::registered::decoder(spec, schema, io, false),
         "debezium-avro-confluent" => avro::registered::decoder(spec, schema, io, true),
-        "protobuf" => protobuf::decoder(spec, schema),
+        "protobuf" => protobuf::decoder(spec, schema, io),
         DEBEZIUM_JSON | "canal-json" | "maxwell-json" | "ogg-json" => change::json::decoder(spec, schema),
         other => Err(unknown(other)),
     }

@@ -25,6 +25,21 @@ const NANOS: [u32; 10] = [1_000_000_000, 100_000_000, 10_000_000, 1_000_000, 100
 
 const UNITS: [TimeUnit; 4] = [TimeUnit::Second, TimeUnit::Millisecond, TimeUnit::Microsecond, TimeUnit::Nanosecond];
 
+/// The declared units of numbers in columns of dates and times. Each is given as the number of units in a day.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Units {
+    pub(super) date: Option<i64>,
+    pub(super) time: Option<i64>,
+    pub(super) timestamp: Option<i64>,
+}
+
+impl Units {
+    /// The same unit for every type.
+    pub(super) fn all(per_day: i64) -> Self {
+        Self { date: Some(per_day), time: Some(per_day), timestamp: Some(per_day) }
+    }
+}
+
 /// A timestamp's text, in UTC: without a zone it is taken for that.
 pub(super) fn timestamp(text: &str) -> Option<Local> {
     if let Some(time) = usual(text.as_bytes()) {
@@ -191,14 +206,27 @@ pub(super) fn may_count_another_unit(value: i64, unit: TimeUnit) -> bool {
     }
 }
 
-/// A number as a DATE. It counts days even if a day has `counted` units, because Debezium sends days beside timestamps in
-/// milliseconds, unless it is a midnight in that unit or too large for days.
-pub(super) fn date_of(number: &str, counted: Option<i64>) -> Option<i64> {
-    let is_midnight = |number: i64| counted.is_some_and(|per_day| number % per_day == 0);
-    if let Some(days) = super::scalars::integer(number).filter(|days| DAYS.contains(days) && !is_midnight(*days)) {
+/// Whether a number that was read as days may be a timestamp near the epoch, because the date is implausible.
+pub(super) fn may_not_count_days(days: i64) -> bool {
+    !PLAUSIBLE_SECONDS.contains(&(days * DAY)) && !LIMIT_SECONDS.contains(&(days * DAY))
+}
+
+/// Whether a number that was read in the unit of its TIME column may count another one. Every number of milliseconds in a day is
+/// also a valid number of microseconds, which Debezium sends for most TIME columns, whatever their precision.
+pub(super) fn time_may_count_another_unit(value: i64, unit: TimeUnit) -> bool {
+    value != 0 && (unit <= TimeUnit::Millisecond || value < DAY * per_second(unit) / 1000)
+}
+
+/// A number as a DATE. Unless its unit is declared, it counts days, because Debezium sends days beside timestamps in milliseconds.
+/// It then has the unit of timestamps only if it is a midnight in that unit, or too large for days.
+pub(super) fn date_of(number: &str, units: Units) -> Option<i64> {
+    let is_midnight = |number: i64| units.timestamp.is_some_and(|per_day| number % per_day == 0);
+    if units.date.is_none()
+        && let Some(days) = super::scalars::integer(number).filter(|days| DAYS.contains(days) && !is_midnight(*days))
+    {
         return Some(days);
     }
-    let days = rescaled(number, Some(counted?), TimeUnit::Second)?.div_euclid(DAY);
+    let days = rescaled(number, Some(units.date.or(units.timestamp)?), TimeUnit::Second)?.div_euclid(DAY);
     DAYS.contains(&days).then_some(days)
 }
 
@@ -224,6 +252,11 @@ fn rescaled(number: &str, counted: Option<i64>, unit: TimeUnit) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Reads a DATE in a table that declares at most the unit of its timestamps.
+    fn date_of(number: &str, timestamp: Option<i64>) -> Option<i64> {
+        super::date_of(number, Units { timestamp, ..Units::default() })
+    }
 
     proptest::proptest! {
         #[test]

@@ -2,7 +2,7 @@
 
 use weir_types::connector::{Format, OptionKind, OptionSpec};
 
-use super::{FOR_FLINK, NUMBERS_COUNT, ON_ERROR, json_options};
+use super::{DATE_NUMBERS, FOR_FLINK, NUMBERS_COUNT, ON_ERROR, TIME_NUMBERS, json_options};
 
 /// The option for changes that come with their schema.
 pub const DEBEZIUM_SCHEMA: &str = "debezium-json.schema-include";
@@ -40,6 +40,9 @@ macro_rules! change_format {
                 $format,
                 json_options!($format, [
                     $($own,)*
+                    NUMBERS_COUNT,
+                    TIME_NUMBERS,
+                    DATE_NUMBERS,
                     OptionSpec::optional(concat!($format, ".assume-complete-rows"), OptionKind::Boolean, ASSUME_COMPLETE_ROWS),
                     OptionSpec::optional(concat!($format, ".ignore-truncate"), OptionKind::Boolean, IGNORE_TRUNCATE),
                 ]),
@@ -65,7 +68,6 @@ pub static DEBEZIUM: Format = change_format!(
             OptionKind::Choice(&["SQL", "ISO-8601"]),
             "as that of `debezium-json`",
         ),
-        NUMBERS_COUNT,
     ]
 );
 

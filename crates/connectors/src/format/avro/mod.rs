@@ -3,14 +3,12 @@
 //! The crate `arrow-avro` does not do it: its decoder wants a fingerprint before every record, cannot take a half-read record back, so that
 //! one that is malformed ends the batch, and names no column. Values go straight into Arrow's columns here as well.
 
-mod address;
 mod changes;
 pub(crate) mod container;
 mod input;
 mod json;
 mod read;
 pub(super) mod registered;
-mod registry;
 #[cfg(test)]
 mod registry_tests;
 #[cfg(test)]

@@ -4,72 +4,17 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema as Columns, SchemaRef};
-use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use weir_types::{Code, Result};
 
 use super::super::change::metadata::column_name;
 use super::super::change::tests::lines;
 use super::super::json_lines::JsonEncoder;
+use super::super::registry::mock::{MISSING, registry};
+use super::super::registry::{Registry, SchemaType};
 use super::super::rows::Decoder;
 use super::super::tests::options;
 use super::super::{Encode, Records, decoder, encoder};
-
-type Asked = Arc<Mutex<Vec<String>>>;
-
-/// The registry's own response for an unknown schema. Among the first answers of [`registry`], it stands for that response.
-const MISSING: &str = r#"{"error_code":40403,"message":"Schema not found"}"#;
-
-/// A registry with these answers by what is asked; anything else is not there. The first answers are given once and in order, as those of a
-/// registry that is just coming up.
-async fn registry(first: &[&str], answers: &[(&str, &str)]) -> (String, Asked) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let asked = Asked::default();
-    let mut first: Vec<String> = first.iter().rev().map(|status| (*status).to_owned()).collect();
-    let answers: Vec<(String, String)> =
-        answers.iter().map(|(path, answer)| ((*path).to_owned(), (*answer).to_owned())).collect();
-    let notes = Arc::clone(&asked);
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let request = request(&mut stream).await;
-            let line = request.lines().next().unwrap_or_default().trim_end_matches(" HTTP/1.1").to_owned();
-            let (status, body) = match first.pop() {
-                Some(status) if status == MISSING => ("404 Not Found".to_owned(), MISSING.to_owned()),
-                Some(status) => (status, "<html></html>".to_owned()),
-                None => match answers.iter().find(|(path, _)| *path == line) {
-                    Some((_, answer)) => ("200 OK".to_owned(), answer.clone()),
-                    None => ("404 Not Found".to_owned(), MISSING.to_owned()),
-                },
-            };
-            notes.lock().push(request);
-            let answer =
-                format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
-            stream.write_all(answer.as_bytes()).await.unwrap();
-        }
-    });
-    (url, asked)
-}
-
-async fn request(stream: &mut TcpStream) -> String {
-    let mut bytes = Vec::new();
-    loop {
-        let text = String::from_utf8_lossy(&bytes).into_owned();
-        if let Some((head, body)) = text.split_once("\r\n\r\n") {
-            let length =
-                head.lines().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
-            if body.len() >= length.unwrap_or(0) {
-                return text;
-            }
-        }
-        let mut part = [0; 4096];
-        let read = stream.read(&mut part).await.unwrap();
-        assert!(read > 0, "{text}");
-        bytes.extend_from_slice(&part[..read]);
-    }
-}
 
 fn columns() -> SchemaRef {
     Arc::new(Columns::new(vec![Field::new("id", DataType::Int64, false), Field::new("name", DataType::Utf8, true)]))
@@ -167,7 +112,7 @@ async fn a_schema_is_not_missing_while_one_address_is_down() {
     let (down, _) = registry(&["503 Service Unavailable"; 2], &[("GET /schemas/ids/7", OLD)]).await;
     let (lagging, _) = registry(&[], &[]).await;
     let spec = options(&[("format", "avro-confluent"), ("avro-confluent.url", &format!("{down},{lagging}"))]);
-    let texts = super::registry::Registry::new(&spec).unwrap().schema(7).await.unwrap();
+    let texts = Registry::new(&spec, "avro-confluent").unwrap().schema(7, SchemaType::Avro).await.unwrap();
     assert_eq!(texts.unwrap().len(), 1);
 }
 

@@ -2,8 +2,10 @@
 //!
 //! This finds partial rows that look complete, such as those that Debezium pads with column defaults. A source that sends partial rows
 //! does so for all keys, so a bounded sample is enough, and the comparison ends after a fixed number of old rows.
+//! In a table without a declared key, all fields of a row together serve as its key.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use super::{ChangeEvent, Image};
@@ -51,7 +53,7 @@ struct RowSummary {
 impl AddedRows {
     pub(super) fn new(keys: Vec<String>, value_columns: Vec<usize>) -> Self {
         Self {
-            comparisons_left: if keys.is_empty() { 0 } else { COMPARISONS_MAX },
+            comparisons_left: COMPARISONS_MAX,
             keys,
             value_columns,
             sample: HashMap::new(),
@@ -72,7 +74,11 @@ impl AddedRows {
             && let Some(key) = self.key(event, Image::After)
         {
             let summary = self.summary(rows);
-            self.sample.entry(key).and_modify(|row| *row = None).or_insert(Some(summary));
+            match self.sample.entry(key) {
+                Entry::Vacant(entry) => _ = entry.insert(Some(summary)),
+                Entry::Occupied(mut entry) if !self.keys.is_empty() => _ = entry.insert(None),
+                Entry::Occupied(_) => {}
+            }
         }
     }
 
@@ -107,6 +113,13 @@ impl AddedRows {
     /// Hashes the encoded key, because the query may not read the key columns. Returns `None` if the image lacks part of the key.
     fn key(&self, event: &impl ChangeEvent, image: Image) -> Option<u64> {
         let mut sum = 0_u64;
+        if self.keys.is_empty() {
+            event.all_fields(image, |field| {
+                sum = sum.wrapping_add(self.hasher.hash_one((field.name, field.encoded)));
+                true
+            });
+            return Some(sum);
+        }
         let mut missing = self.keys.len();
         event.all_fields(image, |field| {
             if self.keys.iter().any(|key| key == field.name) {

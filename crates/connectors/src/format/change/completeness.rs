@@ -13,6 +13,7 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::options::parse_boolean;
 
 use super::added_rows::{AddedRows, Comparison};
+use super::default_padding::DefaultPadding;
 use super::{ChangeEvent, Content, Image, ImageField, Operation, Producer, option_key};
 use crate::format::rows::Rows;
 use crate::format::{Flaw, setting};
@@ -27,6 +28,8 @@ const OLD_ROW_DIFFERS: &str = "the old row of an event differs from the last row
     are partial or events are repeated, set 'changelog.mode' = 'upsert'";
 const OLD_ROW_MAY_BE_PARTIAL: &str = "the old row of an event has NULL where the added rows had values, so it may be partial and \
     results may be wrong. Make the database log complete rows, and then set the format's option 'assume-complete-rows'";
+const OLD_ROW_MAY_HAVE_DEFAULTS: &str = "the old row of a delete cannot be verified, and may have column defaults in place of its \
+    values. Results are wrong unless PostgreSQL's replica identity is FULL. If it is, set the format's option 'assume-complete-rows'";
 const NEW_ROW_MAY_BE_PARTIAL: &str = "an update omits a column, which is read as NULL. Results are wrong unless MySQL's \
     binlog_row_image is FULL. If it is, set the format's option 'assume-complete-rows'";
 const KEY_MAY_BE_PADDING: &str = "a delete has zero as its key, which may be padding. Results are wrong unless PostgreSQL's replica \
@@ -55,6 +58,7 @@ pub(super) struct CompletenessCheck {
     /// How often each sparse row has been added and not yet retracted, by fingerprint.
     sparse_rows: HashMap<u64, u32>,
     added: AddedRows,
+    default_padding: DefaultPadding,
     hasher: RandomState,
 }
 
@@ -64,6 +68,14 @@ struct ColumnHistory {
     was_omitted: bool,
     /// Whether a new row was malformed because it had no value for this `NOT NULL` column.
     was_violated: bool,
+}
+
+/// An image of an event whose values are in the columns, and whose row is not ended yet.
+pub(super) struct DecodedImage<'a, E> {
+    pub(super) operation: Operation,
+    pub(super) event: &'a E,
+    /// False if the image may lack a field for some column.
+    pub(super) has_all_columns: bool,
 }
 
 /// An image in which only the key has values other than NULL and zero.
@@ -104,6 +116,7 @@ impl CompletenessCheck {
             hint_with_upsert,
             hint,
             added: AddedRows::new(keys.clone(), value_columns.clone()),
+            default_padding: DefaultPadding::default(),
             keys,
             columns: columns.iter().map(|column| (*column).to_owned()).zip(0..).collect(),
             value_columns,
@@ -133,16 +146,15 @@ impl CompletenessCheck {
     /// If the row comes from an update that contains only the changed columns.
     pub(super) fn check_new_row(
         &mut self,
-        operation: Operation,
-        event: &impl ChangeEvent,
-        has_all_columns: bool,
+        new: &DecodedImage<'_, impl ChangeEvent>,
         rows: &mut Rows,
     ) -> Result<(), Flaw> {
-        if has_all_columns || !self.is_enabled {
+        let event = new.event;
+        if new.has_all_columns || !self.is_enabled {
             self.has_seen_all_columns = true;
             return Ok(());
         }
-        if operation == Operation::Update && self.producer != Producer::Debezium {
+        if new.operation == Operation::Update && self.producer != Producer::Debezium {
             // The old row also has the columns that the update sets to NULL, which a producer may omit from the new row.
             self.find_columns(event, &[Image::Before, Image::After]);
             self.check_omitted_columns(Image::After)?;
@@ -179,21 +191,23 @@ impl CompletenessCheck {
     /// If the row is partial, or may be.
     pub(super) fn check_old_row(
         &mut self,
-        operation: Operation,
-        event: &impl ChangeEvent,
-        has_all_columns: bool,
+        old: &DecodedImage<'_, impl ChangeEvent>,
         rows: &mut Rows,
     ) -> Result<(), Flaw> {
+        let &DecodedImage { operation, event, has_all_columns } = old;
         if !self.is_enabled {
             return Ok(());
         }
         let comparison = self.added.retract(event, rows);
         let sparse = if self.may_be_sparse(rows) { self.as_sparse(event, Image::Before) } else { None };
+        if self.default_padding.is_possible() {
+            self.learn_about_padding(old, comparison);
+        }
         if sparse.as_ref().is_some_and(|row| self.forget(row)) || comparison == Comparison::Equal {
             self.has_seen_full_identity |= sparse.is_none();
             return Ok(());
         }
-        if sparse.as_ref().is_some_and(|row| self.is_key_only(row, operation, event, has_all_columns)) {
+        if sparse.as_ref().is_some_and(|row| self.is_key_only(row, old)) {
             return Err(self.key_only());
         }
         if !has_all_columns {
@@ -207,6 +221,18 @@ impl CompletenessCheck {
             self.check_deleted_key(event, rows)?;
         }
         self.check_comparison(comparison, operation, sparse.is_some(), event, rows)
+    }
+
+    /// Looks for evidence that old rows are not padded with column defaults.
+    fn learn_about_padding(&mut self, old: &DecodedImage<'_, impl ChangeEvent>, comparison: Comparison) {
+        // With the default replica identity, an update that keeps its key has no old row at all.
+        let has_full_identity = old.operation == Operation::Update && !self.changes_key(old.event);
+        // Without a key, the comparison covers all fields.
+        if has_full_identity || (self.keys.is_empty() && comparison == Comparison::Equal) {
+            self.default_padding = DefaultPadding::RuledOut;
+        } else if !self.keys.is_empty() {
+            self.default_padding.observe(self.fingerprint_of(old.event, Image::Before, |field| !self.is_key(field)));
+        }
     }
 
     /// Judges an old row that is not known to equal an added row.
@@ -227,12 +253,16 @@ impl CompletenessCheck {
             }
         }
         let may_be_padded = is_sparse || (is_delete && !self.has_seen_full_identity);
+        let has_suspicious_null = may_be_padded && self.added.has_unprecedented_null(rows);
         if comparison != Comparison::Unknown {
             rows.warn_once(OLD_ROW_DIFFERS);
-        } else if !may_be_padded || !self.added.has_unprecedented_null(rows) {
-            self.has_seen_full_identity |= !is_sparse;
-        } else if is_sparse || !self.added.is_empty() {
+        } else if has_suspicious_null && (is_sparse || !self.added.is_empty()) {
             rows.warn_once(OLD_ROW_MAY_BE_PARTIAL);
+        } else {
+            self.has_seen_full_identity |= !is_sparse && !has_suspicious_null;
+            if self.default_padding.is_possible() && !self.value_columns.is_empty() && event.is_from_postgresql() {
+                rows.warn_once(OLD_ROW_MAY_HAVE_DEFAULTS);
+            }
         }
         Ok(())
     }
@@ -293,7 +323,8 @@ impl CompletenessCheck {
             && let Some(row) = self.as_sparse(event, image)
         {
             self.find_columns(event, &[image]);
-            if self.is_key_only(&row, operation, event, !self.is_present.contains(&false)) {
+            let has_all_columns = !self.is_present.contains(&false);
+            if self.is_key_only(&row, &DecodedImage { operation, event, has_all_columns }) {
                 return self.key_only();
             }
         }
@@ -371,13 +402,8 @@ impl CompletenessCheck {
     }
 
     /// Whether a sparse old row that this reader has not added must be taken for the key alone.
-    fn is_key_only(
-        &self,
-        row: &SparseRow,
-        operation: Operation,
-        event: &impl ChangeEvent,
-        has_all_columns: bool,
-    ) -> bool {
+    fn is_key_only(&self, row: &SparseRow, old: &DecodedImage<'_, impl ChangeEvent>) -> bool {
+        let &DecodedImage { operation, event, has_all_columns } = old;
         if !row.is_padded {
             return !has_all_columns;
         }
@@ -392,17 +418,25 @@ impl CompletenessCheck {
 
     /// Compares the encoded keys, because the query may not read the key columns.
     fn changes_key(&self, event: &impl ChangeEvent) -> bool {
-        let key = |image| {
-            let mut sum = 0_u64;
-            event.all_fields(image, |field| {
-                if self.is_key(&field) {
-                    sum = sum.wrapping_add(self.fingerprint(&field));
-                }
-                true
-            });
-            sum
-        };
+        let key = |image| self.fingerprint_of(event, image, |field| self.is_key(field));
         key(Image::Before) != key(Image::After)
+    }
+
+    /// The fingerprint of the selected fields of an image.
+    fn fingerprint_of(
+        &self,
+        event: &impl ChangeEvent,
+        image: Image,
+        is_selected: impl Fn(&ImageField<'_>) -> bool,
+    ) -> u64 {
+        let mut sum = 0_u64;
+        event.all_fields(image, |field| {
+            if is_selected(&field) {
+                sum = sum.wrapping_add(self.fingerprint(&field));
+            }
+            true
+        });
+        sum
     }
 
     /// Finds the columns that any of these images has.

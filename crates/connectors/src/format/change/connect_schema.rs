@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::format::columns::{Values, Written};
-use crate::format::times::SECONDS_A_DAY;
+use crate::format::times::{SECONDS_A_DAY, Units};
 use crate::format::{Column, Columns};
 
 /// Configures the columns for the schema of the current event.
@@ -39,11 +39,12 @@ impl ConnectSchema {
     fn configure(&self, column: &mut Column, schema: &Value) {
         let name = schema["name"].as_str().unwrap_or_default();
         let name = name.strip_prefix("io.debezium.time.").or(name.strip_prefix("org.apache.kafka.connect.data."));
+        let counting = |per_day: i64| Written::Counting(Units::all(per_day));
         let written = match name {
-            Some("Date") => Written::Counting(1),
-            Some("Time" | "Timestamp") => Written::Counting(SECONDS_A_DAY * 1000),
-            Some("MicroTime" | "MicroTimestamp") => Written::Counting(SECONDS_A_DAY * 1_000_000),
-            Some("NanoTime" | "NanoTimestamp") => Written::Counting(SECONDS_A_DAY * 1_000_000_000),
+            Some("Date") => counting(1),
+            Some("Time" | "Timestamp") => counting(SECONDS_A_DAY * 1000),
+            Some("MicroTime" | "MicroTimestamp") => counting(SECONDS_A_DAY * 1_000_000),
+            Some("NanoTime" | "NanoTimestamp") => counting(SECONDS_A_DAY * 1_000_000_000),
             Some("Decimal") if column.is_numeric() => scale(schema).map_or(self.default, Written::Unscaled),
             _ => self.default,
         };

@@ -11,7 +11,7 @@ use weir_types::Result;
 use weir_types::connector::{DELETED_COLUMN, KEY_FIELDS};
 use weir_types::graph::ConnectorSpec;
 
-use super::completeness::CompletenessCheck;
+use super::completeness::{CompletenessCheck, DecodedImage};
 use super::values::Placeholder;
 use super::{ChangeEvent, Image, Operation, is_envelope_column, option_key};
 use crate::format::Flaw;
@@ -118,7 +118,7 @@ impl Interpreter {
     fn add(&mut self, operation: Operation, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), Flaw> {
         let has_all_columns = self.decode(operation, Image::After, event, rows)?;
         self.restore_unchanged_values(operation, event, rows)?;
-        self.completeness.check_new_row(operation, event, has_all_columns, rows)?;
+        self.completeness.check_new_row(&DecodedImage { operation, event: &*event, has_all_columns }, rows)?;
         if let Some(marker) = self.delete_marker {
             rows.envelope.all[marker].push_nothing();
             return rows.end(RowOp::Insert);
@@ -139,7 +139,7 @@ impl Interpreter {
         {
             return Err(placeholder.unavailable(column));
         }
-        self.completeness.check_old_row(operation, event, has_all_columns, rows)?;
+        self.completeness.check_old_row(&DecodedImage { operation, event: &*event, has_all_columns }, rows)?;
         rows.end(if operation == Operation::Update { RowOp::UpdateBefore } else { RowOp::Delete })
     }
 

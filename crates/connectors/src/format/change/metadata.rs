@@ -13,7 +13,7 @@ use crate::format::columns::Written;
 use crate::format::json::Objects;
 use crate::format::json_text::Cursor;
 use crate::format::rows::Rows;
-use crate::format::times::SECONDS_A_DAY;
+use crate::format::times::{SECONDS_A_DAY, Units};
 use crate::format::{self, Flaw};
 
 const COLUMN_PREFIX: &str = "$metadata:";
@@ -89,7 +89,11 @@ impl MetadataReader {
             columns.push((index, location(producer, key).ok_or_else(unknown)?));
         }
         let per_second = if producer == Producer::Maxwell { 1 } else { 1000 };
-        Ok(Self { columns, timestamps: Written::Counting(SECONDS_A_DAY * per_second), objects: Objects::default() })
+        Ok(Self {
+            columns,
+            timestamps: Written::Counting(Units::all(SECONDS_A_DAY * per_second)),
+            objects: Objects::default(),
+        })
     }
 
     /// Whether the query reads no metadata.

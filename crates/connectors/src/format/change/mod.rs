@@ -11,6 +11,7 @@
 mod added_rows;
 mod completeness;
 mod connect_schema;
+mod default_padding;
 mod interpreter;
 pub(super) mod json;
 mod json_event;

@@ -2,9 +2,9 @@
 //! that locate the message type in its `.proto` file.
 //!
 //! No plain message begins with a zero byte, because field numbers begin at 1. The header therefore needs no option. The
-//! registry is not contacted: the table's own schema decodes the message. Indexes have a meaning only within their schema, so
-//! a table can list the schemas of its message in [`SCHEMA_IDS`]. Otherwise every schema is assumed to be laid out like the
-//! table's file.
+//! table's own schema decodes the message. Indexes have a meaning only within their schema, so a table either names a registry
+//! ([`super::writer_schemas`]) or lists the schemas of its message in [`SCHEMA_IDS`]. Otherwise every schema is assumed to be laid
+//! out like the table's file, with a warning.
 
 use prost_reflect::MessageDescriptor;
 use weir_types::graph::ConnectorSpec;
@@ -14,24 +14,24 @@ use super::super::Flaw;
 use super::wire::{Input, unzigzag};
 
 /// The option that lists the headers of the table's message.
-const SCHEMA_IDS: &str = "protobuf.confluent.schema-ids";
+pub(super) const SCHEMA_IDS: &str = "protobuf.confluent.schema-ids";
 
 /// A header with more indexes than this is damaged.
 const INDEXES_MAX: i64 = 100;
 
-const SEVERAL_SCHEMAS: &str = "Protobuf records have several Confluent schema ids, and all are read as the table's message; \
-    list the ids of that message in 'protobuf.confluent.schema-ids', or set it to '*' if they are all versions of it";
+const UNVERIFIED_SCHEMAS: &str = "Protobuf records have a Confluent header, and are read as the table's message without a check of \
+    their schema; set 'protobuf.confluent.url' to the registry, or list the ids of that message in \
+    'protobuf.confluent.schema-ids', or set that to '*' if all records are of that message";
 const SKIPPED_MESSAGES: &str = "Protobuf records are skipped because their Confluent header has other message indexes than the \
     table's message; if they are of the same message, list their schema ids and indexes in 'protobuf.confluent.schema-ids'";
 
-/// Removes the header from records that have one.
-pub(super) struct ConfluentFraming {
+/// Checks headers without a registry.
+pub(super) struct ListedSchemas {
     name: String,
     /// The position of the table's message among those of its file, and then within each enclosing message.
     path: Vec<Position>,
     /// The entries of [`SCHEMA_IDS`].
     accepted: Vec<AcceptedHeader>,
-    first_schema_id: Option<u32>,
     /// The warnings that may still be raised.
     pending_warnings: Vec<&'static str>,
 }
@@ -85,7 +85,7 @@ fn path(message: &MessageDescriptor) -> Vec<Position> {
     positions
 }
 
-impl ConfluentFraming {
+impl ListedSchemas {
     /// # Errors
     /// `INVALID_ARGUMENT` if [`SCHEMA_IDS`] cannot be parsed.
     pub(super) fn new(spec: &ConnectorSpec, message: &MessageDescriptor) -> Result<Self> {
@@ -100,29 +100,23 @@ impl ConfluentFraming {
             name: message.full_name().to_owned(),
             path: path(message),
             accepted: listed.unwrap_or("*").split([';', ',']).map(parse).collect::<Result<_>>()?,
-            first_schema_id: None,
-            pending_warnings: if listed.is_some() { Vec::new() } else { vec![SEVERAL_SCHEMAS, SKIPPED_MESSAGES] },
+            pending_warnings: if listed.is_some() { Vec::new() } else { vec![UNVERIFIED_SCHEMAS, SKIPPED_MESSAGES] },
         })
     }
 
-    /// Returns the message in a record.
+    /// Checks that a header names the table's message.
     ///
     /// # Errors
-    /// If the header is damaged, or may name another message type: its fields would be read into the wrong columns.
+    /// If it may name another message type, whose fields would be read into the wrong columns.
     #[inline]
-    pub(super) fn strip<'a>(&mut self, record: &'a [u8], warnings: &mut Vec<&'static str>) -> Result<&'a [u8], Flaw> {
-        let [0, rest @ ..] = record else { return Ok(record) };
-        let mut input = Input(rest);
-        let header = Header::read(&mut input).ok_or_else(damaged)?;
-        if !self.accepted.iter().any(|accepted| self.matches(accepted, &header)) {
+    pub(super) fn check(&mut self, header: &Header<'_>, warnings: &mut Vec<&'static str>) -> Result<(), Flaw> {
+        if !self.accepted.iter().any(|accepted| self.matches(accepted, header)) {
             // The warning is reported only if the record is skipped; otherwise the job fails.
             self.warn(SKIPPED_MESSAGES, warnings);
-            return Err(self.other_message(&header));
+            return Err(self.other_message(header));
         }
-        if *self.first_schema_id.get_or_insert(header.schema_id) != header.schema_id {
-            self.warn(SEVERAL_SCHEMAS, warnings);
-        }
-        Ok(input.0)
+        self.warn(UNVERIFIED_SCHEMAS, warnings);
+        Ok(())
     }
 
     fn matches(&self, accepted: &AcceptedHeader, header: &Header<'_>) -> bool {
@@ -179,16 +173,28 @@ impl ConfluentFraming {
     }
 }
 
+/// Splits a record into its header, if it has one, and its message.
+///
+/// # Errors
+/// If the header is damaged.
+#[inline]
+pub(super) fn split(record: &[u8]) -> Result<(Option<Header<'_>>, &[u8]), Flaw> {
+    let [0, rest @ ..] = record else { return Ok((None, record)) };
+    let mut input = Input(rest);
+    let header = Header::read(&mut input).ok_or_else(damaged)?;
+    Ok((Some(header), input.0))
+}
+
 /// A header after its zero byte.
-struct Header<'a> {
-    schema_id: u32,
+pub(super) struct Header<'a> {
+    pub(super) schema_id: u32,
     /// Zigzag varints.
-    encoded_indexes: &'a [u8],
+    pub(super) encoded_indexes: &'a [u8],
 }
 
 impl<'a> Header<'a> {
     fn read(input: &mut Input<'a>) -> Option<Self> {
-        let schema_id = u32::from_be_bytes(input.array().ok()?);
+        let schema_id = u32::try_from(i32::from_be_bytes(input.array().ok()?)).ok()?;
         let count = unzigzag(input.varint().ok()?);
         if schema_id == 0 || !(0..=INDEXES_MAX).contains(&count) {
             return None;
@@ -201,7 +207,7 @@ impl<'a> Header<'a> {
         Some(Self { schema_id, encoded_indexes: if count == 0 { &[0] } else { input.since(start) } })
     }
 
-    fn indexes(&self) -> impl Iterator<Item = i64> {
+    pub(super) fn indexes(&self) -> impl Iterator<Item = i64> {
         let mut input = Input(self.encoded_indexes);
         std::iter::from_fn(move || (!input.0.is_empty()).then(|| input.varint().map_or(0, unzigzag)))
     }

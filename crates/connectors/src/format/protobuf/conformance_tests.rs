@@ -256,7 +256,7 @@ fn framed_record(schema_id: u8, indexes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_second_schema_id_raises_a_warning_unless_the_table_lists_its_schemas() {
+fn the_first_header_raises_a_warning_unless_the_table_lists_its_schemas() {
     let records = [framed_record(1, &[0]), framed_record(2, &[0]), framed_record(3, &[0]), framed_record(4, &[2, 2])];
     let decode_all = |given: &[(&str, &str)]| {
         let given =
@@ -267,7 +267,7 @@ fn a_second_schema_id_raises_a_warning_unless_the_table_lists_its_schemas() {
     };
     let (ids, warnings) = decode_all(&[IGNORES]).unwrap();
     assert_eq!(ids, "123");
-    assert_eq!(warnings, ["message 1", "message 3"]);
+    assert_eq!(warnings, ["message 0", "message 3"]);
     assert!(decode_all(&[]).unwrap_err().hint.unwrap().ends_with("add '4:1' to 'protobuf.confluent.schema-ids'."));
     assert_eq!(decode_all(&[(SCHEMA_IDS, "*; 4:1")]).unwrap(), ("1234".to_owned(), Vec::new()));
     assert_eq!(decode_all(&[(SCHEMA_IDS, "1;4:1"), IGNORES]).unwrap(), ("14".to_owned(), Vec::new()));

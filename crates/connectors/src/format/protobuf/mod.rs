@@ -1,27 +1,34 @@
 //! `protobuf`: rows as messages, which the table's options define. Values go straight from and into Arrow's columns, without an object of a
 //! message in between.
 
+mod compatibility;
 mod confluent;
 #[cfg(test)]
 mod conformance_tests;
 mod editions;
 mod merge;
 mod read;
+#[cfg(test)]
+mod registry_tests;
 mod schema;
 #[cfg(test)]
 mod tests;
 mod well_known;
 pub(super) mod wire;
 mod write;
+mod writer_schemas;
 
 use arrow::array::RecordBatch;
 use arrow_schema::SchemaRef;
+use async_trait::async_trait;
 use prost_reflect::MessageDescriptor;
+use tokio::runtime::Handle;
 use weir_dataflow::element::RowOp;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use self::confluent::ConfluentFraming;
+use self::confluent::ListedSchemas;
+use self::writer_schemas::WriterSchemas;
 use super::rows::{Decoder, Read, Rows};
 use super::{Columns, Encode, Flaw, Records, ignore_option, written};
 
@@ -29,12 +36,16 @@ use super::{Columns, Encode, Flaw, Records, ignore_option, written};
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the message is not defined, `UNSUPPORTED` for a column that it does not have.
-pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
+pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
     let message = schema::message(spec)?;
     let defaults = spec.boolean("protobuf.read-default-values", false)?;
     let plan = read::Message::new(&message, &Columns::new(schema.fields()).all, defaults);
     let plan = plan.map_err(|flaw| refused(&message, &flaw))?;
-    let reader = MessageReader { plan, framing: ConfluentFraming::new(spec, &message)? };
+    let headers = match WriterSchemas::new(spec, &message, schema.fields(), io)? {
+        Some(schemas) => HeaderCheck::Registry(Box::new(schemas)),
+        None => HeaderCheck::Listed(ListedSchemas::new(spec, &message)?),
+    };
+    let reader = MessageReader { plan, headers };
     Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(reader))
 }
 
@@ -45,17 +56,36 @@ fn refused(message: &MessageDescriptor, flaw: &Flaw) -> Error {
 
 struct MessageReader {
     plan: read::Message,
-    framing: ConfluentFraming,
+    headers: HeaderCheck,
 }
 
+/// Decides whether a Confluent header names the table's message.
+enum HeaderCheck {
+    Registry(Box<WriterSchemas>),
+    Listed(ListedSchemas),
+}
+
+#[async_trait(?Send)]
 impl Read for MessageReader {
     fn is_binary(&self) -> bool {
         true
     }
 
+    async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
+        match &mut self.headers {
+            HeaderCheck::Registry(schemas) => schemas.prepare(records).await,
+            HeaderCheck::Listed(_) => Ok(()),
+        }
+    }
+
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
         let at = rows.len();
-        let message = self.framing.strip(record, &mut rows.warnings)?;
+        let (header, message) = confluent::split(record)?;
+        match (&header, &mut self.headers) {
+            (Some(header), HeaderCheck::Registry(schemas)) => schemas.check(header)?,
+            (Some(header), HeaderCheck::Listed(schemas)) => schemas.check(header, &mut rows.warnings)?,
+            (None, _) => {}
+        }
         self.plan.read(message, &mut rows.columns.all, at, &mut rows.misfits)?;
         rows.end(RowOp::Insert)
     }

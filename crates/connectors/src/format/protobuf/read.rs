@@ -11,7 +11,7 @@ use super::super::rows::Misfits;
 use super::super::scalars::power;
 use super::super::{Column, Flaw, times};
 use super::well_known::{JsonType, WellKnown};
-use super::wire::{FIXED_32, FIXED_64, GROUP, Input, LENGTH, VARINT, push_varint, unzigzag, zigzag};
+use super::wire::{GROUP, Input, LENGTH, VARINT, push_varint, unzigzag, wire_type, zigzag};
 use super::{editions, merge};
 
 /// How the fields of a message are read into some columns.
@@ -31,6 +31,8 @@ struct Field {
     is_list: bool,
     /// The value is a message between a start and an end tag, instead of after its length.
     is_group: bool,
+    /// The wire type of one value.
+    wire: u8,
     oneof_bit: u64,
     of: Of,
     /// The value that it has where it is missing; none: NULL.
@@ -209,6 +211,7 @@ impl Field {
             place,
             is_list,
             is_group: field.is_group(),
+            wire: if field.is_group() { GROUP } else { wire_type(&field.kind()) },
             oneof_bit: oneof_bit(field),
             of,
             default,
@@ -237,7 +240,7 @@ impl Field {
         column: &mut Column,
         misfits: &mut Misfits,
     ) -> Result<(), Flaw> {
-        let expected = if self.is_group { GROUP } else { self.of.wire() };
+        let expected = self.wire;
         match wire {
             GROUP if self.is_group => self.of.nested(input.group(self.number)?, column, misfits),
             _ if wire == expected => self.of.read(input, column, misfits),
@@ -355,23 +358,6 @@ impl Of {
                 _ => Err(misfit(kind, column)),
             },
             _ => Err(misfit(kind, column)),
-        }
-    }
-
-    fn wire(&self) -> u8 {
-        match self {
-            Self::Int32 | Self::Int64 | Self::Uint32 | Self::Uint64 | Self::Sint | Self::Bool | Self::Symbol(_) => {
-                VARINT
-            }
-            Self::Fixed32 | Self::Sfixed32 | Self::Float => FIXED_32,
-            Self::Fixed64 | Self::Sfixed64 | Self::Double => FIXED_64,
-            Self::Text
-            | Self::Bytes
-            | Self::Message(_)
-            | Self::Map(_)
-            | Self::Timestamp
-            | Self::Wrapped(_)
-            | Self::Json(_) => LENGTH,
         }
     }
 

@@ -5,13 +5,14 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use prost_reflect::prost_types::DescriptorProto;
-use prost_reflect::{DescriptorPool, MessageDescriptor};
+use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
 use weir_connector_control::bounds::Bounds;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
+use super::super::registry::SchemaText;
 use super::editions;
 
 const CLASS: &str = "protobuf.message-class-name";
@@ -20,6 +21,9 @@ const FILE: &str = "protobuf.schema-file";
 
 /// The name of a definition that is a text.
 const INLINE: &str = "schema.proto";
+
+/// The name of a definition that comes from a registry.
+const REGISTERED: &str = "registered-schema.proto";
 
 /// Files that Confluent's tools provide, so that registered schemas import them without a reference.
 const CONFLUENT_FILES: [(&str, &str); 2] = [
@@ -69,14 +73,6 @@ pub(super) fn message(spec: &ConnectorSpec) -> Result<MessageDescriptor> {
 }
 
 fn pool(spec: &ConnectorSpec) -> Result<DescriptorPool> {
-    let compiled = |file: &str, mut resolver: ChainFileResolver| {
-        resolver.add(GoogleFileResolver::new());
-        for (name, text) in CONFLUENT_FILES {
-            resolver.add(Named(name.to_owned(), text.to_owned()));
-        }
-        let mut compiler = Compiler::with_file_resolver(resolver);
-        compiler.include_imports(true).open_file(file).map(|compiler| compiler.descriptor_pool())
-    };
     match (spec.text(TEXT), spec.text(FILE)) {
         (Some(text), None) => {
             let mut resolver = ChainFileResolver::new();
@@ -85,18 +81,39 @@ fn pool(spec: &ConnectorSpec) -> Result<DescriptorPool> {
                 Error::invalid(format!("option '{TEXT}' is no definition of messages")).with_detail(located(&error))
             })
         }
-        (None, Some(path)) => from_file(Path::new(path.strip_prefix("file://").unwrap_or(path)), &Bounds::of(spec), compiled),
+        (None, Some(path)) => from_file(Path::new(path.strip_prefix("file://").unwrap_or(path)), &Bounds::of(spec)),
         _ => Err(Error::invalid(format!("format 'protobuf' needs one of the options '{FILE}' and '{TEXT}'")).with_hint(
             "There are no Java classes here: name the .proto file that defines the message, or a descriptor set of it, or write its text.",
         )),
     }
 }
 
-fn from_file(
-    path: &Path,
-    bounds: &Bounds,
-    compiled: impl Fn(&str, ChainFileResolver) -> Result<DescriptorPool, protox::Error>,
-) -> Result<DescriptorPool> {
+/// Compiles a file. The built-in files are used for the imports that `resolver` does not have.
+fn compiled(file: &str, mut resolver: ChainFileResolver) -> Result<DescriptorPool, protox::Error> {
+    resolver.add(GoogleFileResolver::new());
+    for (name, text) in CONFLUENT_FILES {
+        resolver.add(Named(name.to_owned(), text.to_owned()));
+    }
+    let mut compiler = Compiler::with_file_resolver(resolver);
+    compiler.include_imports(true).open_file(file).map(|compiler| compiler.descriptor_pool())
+}
+
+/// Compiles a schema of a registry, which is the last of `texts`. Imports that are not registered, such as `google/type/date.proto`,
+/// are taken from the table's own schema.
+///
+/// # Errors
+/// The compiler's message.
+pub(super) fn registered_file(texts: &[SchemaText], own: &DescriptorPool) -> Result<FileDescriptor, String> {
+    let mut resolver = ChainFileResolver::new();
+    for SchemaText { name, text } in texts {
+        resolver.add(Named(if name.is_empty() { REGISTERED.to_owned() } else { name.clone() }, text.clone()));
+    }
+    resolver.add(CompiledFiles(own.clone()));
+    let pool = compiled(REGISTERED, resolver).map_err(|error| located(&error))?;
+    pool.get_file_by_name(REGISTERED).ok_or_else(|| "the schema is empty".to_owned())
+}
+
+fn from_file(path: &Path, bounds: &Bounds) -> Result<DescriptorPool> {
     let bytes = read_file(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Error::new(Code::NotFound, format!("file {} does not exist", path.display()))
             .with_hint("Every TaskManager must see it under the same path."),
@@ -181,6 +198,16 @@ impl FileResolver for Folder {
     }
 }
 
+/// The files of a schema that is compiled already.
+struct CompiledFiles(DescriptorPool);
+
+impl FileResolver for CompiledFiles {
+    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
+        let file = self.0.get_file_by_name(name).ok_or_else(|| protox::Error::file_not_found(name))?;
+        Ok(File::from(file.file_descriptor_proto().clone()))
+    }
+}
+
 /// The name and text of the file that defines the message.
 struct Named(String, String);
 
@@ -214,7 +241,7 @@ fn java_class(message: &MessageDescriptor, outer: Option<&str>) -> String {
 }
 
 /// The class around those of a file, which is named by the file.
-fn outer_class(file: &prost_reflect::FileDescriptor) -> String {
+fn outer_class(file: &FileDescriptor) -> String {
     let stem = Path::new(file.name()).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let (mut name, mut begins) = (String::new(), true);
     for next in stem.chars() {

@@ -76,7 +76,9 @@ fn messages() -> Vec<Vec<u8>> {
 
 pub(super) fn read(messages: &[Vec<u8>], schema: SchemaRef, given: &[(&str, &str)]) -> Result<Decoded> {
     let messages: Vec<&[u8]> = messages.iter().map(Vec::as_slice).collect();
-    decoder(&options(&[&[FORMAT], given].concat()), schema)?.decode(&messages, |index| format!("message {index}"))
+    let io = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let mut decoder = decoder(&options(&[&[FORMAT], given].concat()), schema, io.handle())?;
+    decoder.decode(&messages, |index| format!("message {index}"))
 }
 
 #[test]
@@ -166,7 +168,7 @@ fn the_last_value_counts_but_messages_are_merged() {
 #[test]
 fn what_does_not_fit_is_told_by_name() {
     let refused = |field: Field, given: &[(&str, &str)]| {
-        let error = decoder(&options(&[&[FORMAT], given].concat()), Arc::new(Schema::new(vec![field]))).err().unwrap();
+        let error = read(&[], Arc::new(Schema::new(vec![field])), given).err().unwrap();
         format!("{error}")
     };
     let n = || Field::new("n", DataType::Int32, true);

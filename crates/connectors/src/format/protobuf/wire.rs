@@ -1,5 +1,7 @@
 //! Protobuf's binary encoding: tags and values. Lengths are compared with what is there before anything is taken.
 
+use prost_reflect::Kind;
+
 use super::super::Flaw;
 
 /// Groups nested deeper are malformed.
@@ -11,6 +13,17 @@ pub(super) const LENGTH: u8 = 2;
 pub(super) const GROUP: u8 = 3;
 pub(super) const GROUP_END: u8 = 4;
 pub(super) const FIXED_32: u8 = 5;
+
+/// The wire type of a value of this kind, unless it is packed or a group.
+pub(super) fn wire_type(kind: &Kind) -> u8 {
+    match kind {
+        Kind::Fixed32 | Kind::Sfixed32 | Kind::Float => FIXED_32,
+        Kind::Fixed64 | Kind::Sfixed64 | Kind::Double => FIXED_64,
+        Kind::String | Kind::Bytes | Kind::Message(_) => LENGTH,
+        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Sint32 | Kind::Sint64 => VARINT,
+        Kind::Bool | Kind::Enum(_) => VARINT,
+    }
+}
 
 /// What is left of a message.
 #[derive(Clone, Copy)]

@@ -15,7 +15,9 @@ use super::super::scalars::{fits_float, power};
 use super::super::{Flaw, times};
 use super::editions;
 use super::well_known::{JsonType, WellKnown};
-use super::wire::{FIXED_32, FIXED_64, GROUP, GROUP_END, LENGTH, VARINT, prefix_length, push_tag, push_varint, zigzag};
+use super::wire::{
+    FIXED_32, FIXED_64, GROUP, GROUP_END, LENGTH, VARINT, prefix_length, push_tag, push_varint, wire_type, zigzag,
+};
 
 /// How rows become messages.
 pub(super) struct Message(Vec<Field>);
@@ -30,6 +32,8 @@ struct Field {
     is_packed: bool,
     /// The value is a message between a start and an end tag, instead of after its length.
     is_group: bool,
+    /// The wire type of one value, if it is not a group.
+    wire: u8,
     /// Parsers reject a message without this field.
     is_required: bool,
     /// What is zero or empty is not written, as nobody could tell.
@@ -173,6 +177,7 @@ impl Field {
             is_list: field.is_list(),
             is_packed: field.is_packed(),
             is_group: field.is_group(),
+            wire: wire_type(&kind),
             is_required: field.is_required(),
             omits_defaults: !editions::has_presence(field),
             excluded_by: Vec::new(),
@@ -213,7 +218,7 @@ impl Field {
             if elements.is_valid(place) {
                 self.put.write(elements, place, null, out)?
             } else {
-                self.put.write_null(null, out)?
+                self.put.write_null(self.wire, null, out)?
             }
         }
         prefix_length(start, out);
@@ -222,12 +227,12 @@ impl Field {
 
     /// Appends a tag and one value, with a substitute for NULL. Returns the position of the value in `out`.
     fn write_element(&self, elements: &dyn Array, place: usize, null: &str, out: &mut Vec<u8>) -> Result<usize, Flaw> {
-        push_tag(self.number, if self.is_group { GROUP } else { self.put.wire() }, out);
+        push_tag(self.number, if self.is_group { GROUP } else { self.wire }, out);
         let start = out.len();
         if elements.is_valid(place) {
             self.put.write(elements, place, null, out)?;
         } else {
-            self.put.write_null(null, out)?;
+            self.put.write_null(self.wire, null, out)?;
         }
         if self.is_group {
             // An end tag takes the place of the length.
@@ -327,23 +332,8 @@ impl Put {
         })
     }
 
-    fn wire(&self) -> u8 {
-        match self {
-            Self::Integer(IntegerEncoding::Fixed32, _) | Self::Float => FIXED_32,
-            Self::Integer(IntegerEncoding::Fixed64, _) | Self::Double => FIXED_64,
-            Self::Integer(..) | Self::Bool | Self::Enum(_) => VARINT,
-            Self::Text
-            | Self::Bytes
-            | Self::Message(_)
-            | Self::Map(_)
-            | Self::Timestamp
-            | Self::Wrapped(_)
-            | Self::Json(_) => LENGTH,
-        }
-    }
-
     /// Appends what stands for NULL where there must be a value.
-    fn write_null(&self, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    fn write_null(&self, wire: u8, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
         if let Self::Message(message) = self
             && let Some(field) = message.0.iter().find(|field| field.is_required)
         {
@@ -353,7 +343,7 @@ impl Put {
             push_varint(i64::from(values.first) as u64, out);
             return Ok(());
         }
-        match self.wire() {
+        match wire {
             FIXED_32 => out.extend_from_slice(&[0; 4]),
             FIXED_64 => out.extend_from_slice(&[0; 8]),
             LENGTH if matches!(self, Self::Text) => push_bytes(null.as_bytes(), out),

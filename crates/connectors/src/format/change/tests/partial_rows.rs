@@ -35,6 +35,25 @@ fn a_column_default_does_not_make_a_padded_row_complete() {
 }
 
 #[test]
+fn a_delete_of_an_unknown_key_raises_a_warning_until_padding_with_defaults_is_ruled_out() {
+    let row = |id: u32, city: &str| format!(r#"{{"id":{id},"city":"{city}","amount":1}}"#);
+    let unknown = delete(&row(9, "none"));
+    let may_have_defaults = ["the old row of a delete cannot be verified"];
+    for given in [&[KEY][..], &[]] {
+        assert_warnings(all(), given, &[&unknown], &may_have_defaults);
+        assert_warnings(all(), given, &[&insert(OSLO), &unknown], &may_have_defaults);
+        assert_warnings(all(), given, &[&insert(OSLO), &delete(OSLO), &unknown], &[]);
+        assert_warnings(all(), given, &[&postgresql("u", &row(2, "Bonn"), &row(2, "Rome")), &unknown], &[]);
+        assert_warnings(all(), given, &[&unknown.replace("postgresql", "mysql")], &[]);
+    }
+    // A row that had its default values proves nothing.
+    assert_warnings(all(), &[KEY], &[&insert(&row(1, "none")), &delete(&row(1, "none")), &unknown], &may_have_defaults);
+    assert_warnings(columns(&["id"]), &[KEY], &[&unknown], &[]);
+    assert_warnings(upserts(), &[KEY], &[&unknown], &[]);
+    assert_warnings(all(), &[KEY, ("debezium-json.assume-complete-rows", "true")], &[&unknown], &[]);
+}
+
+#[test]
 fn the_zero_of_a_variable_scale_decimal_is_padding() {
     let padded = delete(r#"{"id":1,"city":null,"amount":{"scale":0,"value":"AA=="}}"#);
     assert_never_skipped(all(), &[KEY], &[&padded], KEY_ONLY);

@@ -89,3 +89,40 @@ fn canal_warns_of_removed_partitions_and_binary_values() {
     assert_warnings(vec![column("v", DataType::Binary)], &[CANAL], &[blob], &["Canal writes binary values"]);
     assert_warnings(vec![column("v", DataType::Utf8)], &[CANAL], &[blob], &[]);
 }
+
+#[test]
+fn a_timestamp_near_the_epoch_is_not_read_as_days_if_its_unit_is_known() {
+    let date = || vec![column("v", DataType::Date32)];
+    let insert = |number: i64| postgresql("c", "null", &format!(r#"{{"v":{number}}}"#));
+    for (name, number, expected) in [
+        ("Timestamp", 1000, "1970-01-01"),
+        ("MicroTimestamp", -1, "1969-12-31"),
+        ("Timestamp", 1_769_817_600_001, "2026-01-31"),
+        ("Date", 1000, "1972-09-27"),
+    ] {
+        let row = json!({"field": "after", "fields": [{"field": "v", "name": format!("io.debezium.time.{name}")}]});
+        let event = format!(r#"{{"schema":{{"fields":[{row}]}},"payload":{}}}"#, insert(number));
+        assert_eq!(changelog(date(), &[(DEBEZIUM_SCHEMA, "true")], &[&event]), [format!("+I {expected}")]);
+    }
+    assert_eq!(changelog(date(), &[("json.date-unit", "ms")], &[&insert(1000)]), ["+I 1970-01-01"]);
+    assert_warnings(date(), &[], &[&insert(60_000), &insert(70_000)], &["a number in a DATE column"]);
+    assert_warnings(date(), &[("json.date-unit", "d")], &[&insert(60_000)], &[]);
+    assert_warnings(date(), &[], &[&insert(20_484), &insert(2_932_896), &insert(-719_162)], &[]);
+}
+
+#[test]
+fn a_time_without_its_schema_raises_a_warning_unless_its_unit_is_declared_or_certain() {
+    let fields = |time: DataType| vec![column("t", time), column("at", millis())];
+    let coarse = || fields(DataType::Time32(TimeUnit::Millisecond));
+    let fine = || fields(DataType::Time64(TimeUnit::Microsecond));
+    let insert = |time: i64| postgresql("c", "null", &format!(r#"{{"t":{time},"at":1769817600000}}"#));
+    for fields in [coarse(), fine()] {
+        assert_warnings(fields, &[], &[&insert(60_000_000)], &["a number in a TIME column"]);
+    }
+    assert_warnings(fine(), &[], &[&insert(0), &insert(36_000_000_000)], &[]);
+    let units = [("json.timestamp-unit", "ms"), ("json.time-unit", "us")];
+    assert_eq!(changelog(coarse(), &units, &[&insert(60_000_000)]), ["+I 00:01:00|2026-01-31T00:00:00"]);
+    assert_warnings(coarse(), &units, &[&insert(60_000_000)], &[]);
+    let hint = decode(coarse(), &[], &[&insert(36_000_000_000)]).err().unwrap().hint.unwrap();
+    assert!(hint.contains("'json.time-unit'"), "{hint}");
+}

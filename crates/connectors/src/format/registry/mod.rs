@@ -3,6 +3,11 @@
 //! A request is retried for as long as the registry is unreachable. A schema counts as missing only if the registry itself reports
 //! that, because a reader may then skip records: the 404 of a proxy in front of a restarting registry is retried as well.
 
+mod address;
+mod cache;
+#[cfg(test)]
+pub(super) mod mock;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +32,8 @@ use weir_types::backoff::Backoff;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::super::name;
-use super::address;
+pub(super) use self::cache::{SchemaCache, Task};
+use super::name;
 
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 const ANSWER_AFTER_MAX: Duration = Duration::from_secs(30);
@@ -60,14 +65,48 @@ enum Response {
     Foreign(Error),
 }
 
-/// A schema, behind those that it refers to.
-pub(super) type Texts = Vec<String>;
+/// The language of a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SchemaType {
+    Avro,
+    Protobuf,
+}
 
-/// An option of the registry: as the table has it, or among the `properties` for Confluent's own client.
-fn setting<'a>(spec: &'a ConnectorSpec, option: &str, property: &str) -> Option<&'a str> {
-    let format = name(spec);
-    let plain = spec.text(&format!("{format}.{option}"));
-    plain.or_else(|| spec.text(&format!("{format}.properties.{property}")))
+impl SchemaType {
+    /// Its name in the registry's API.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+        }
+    }
+}
+
+/// A registered schema, or one that it refers to.
+#[derive(Debug)]
+pub(super) struct SchemaText {
+    /// The name by which another schema refers to it. It is empty for the schema that was requested.
+    pub(super) name: String,
+    pub(super) text: String,
+}
+
+/// The options of a table that configure its registry.
+#[derive(Clone, Copy)]
+struct Settings<'a> {
+    spec: &'a ConnectorSpec,
+    /// The beginning of their keys.
+    prefix: &'a str,
+}
+
+impl<'a> Settings<'a> {
+    fn option(self, option: &str) -> Option<&'a str> {
+        self.spec.text(&format!("{}.{option}", self.prefix))
+    }
+
+    /// An option under its own name, or among the `properties` for Confluent's client.
+    fn either(self, option: &str, property: &str) -> Option<&'a str> {
+        self.option(option).or_else(|| self.option(&format!("properties.{property}")))
+    }
 }
 
 /// The subject that a table's schema is registered under, and whether it may be added there.
@@ -86,7 +125,7 @@ pub(super) fn subject(spec: &ConnectorSpec) -> Result<(String, bool)> {
             "It is the name under which the schema is registered: for a topic mostly the topic's, and '-value'.",
         ));
     };
-    let adds = setting(spec, "auto.register.schemas", "auto.register.schemas");
+    let adds = Settings { spec, prefix: format }.either("auto.register.schemas", "auto.register.schemas");
     Ok((subject.to_owned(), adds.is_none_or(|adds| !adds.trim().eq_ignore_ascii_case("false"))))
 }
 
@@ -97,19 +136,19 @@ pub(super) fn own_schema(spec: &ConnectorSpec) -> Option<&str> {
 }
 
 impl Registry {
-    /// A client as a table's options want it.
+    /// Creates a client from the options of a table that begin with `prefix`.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` for wrong options or certificates.
-    pub(super) fn new(spec: &ConnectorSpec) -> Result<Self> {
-        let format = name(spec);
-        let urls = spec.text(&format!("{format}.url")).or_else(|| spec.text(&format!("{format}.schema-registry.url")));
-        let addresses = address::parse(&format!("{format}.url"), urls.unwrap_or_default())?;
+    pub(super) fn new(spec: &ConnectorSpec, prefix: &str) -> Result<Self> {
+        let settings = Settings { spec, prefix };
+        let urls = settings.option("url").or_else(|| settings.option("schema-registry.url"));
+        let addresses = address::parse(&format!("{prefix}.url"), urls.unwrap_or_default())?;
         if addresses.is_empty() {
-            return Err(Error::invalid(format!("format '{format}' needs the option '{format}.url'"))
+            return Err(Error::invalid(format!("format '{}' needs the option '{prefix}.url'", name(spec)))
                 .with_hint("It names the schema registry: http://host:8081, or several of one, with commas."));
         }
-        let configured = login(spec)?;
+        let configured = login(settings)?;
         // A login in one address also serves the addresses that have none.
         let shared = addresses.iter().find_map(|address| address.login.as_deref());
         let mut endpoints = Vec::with_capacity(addresses.len());
@@ -118,31 +157,34 @@ impl Registry {
             endpoints.push(Endpoint { url: address.url.clone(), login: configured.clone().or(in_address) });
         }
         let is_secure = endpoints.iter().any(|endpoint| endpoint.url.starts_with("https"));
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls(spec, is_secure)?).https_or_http().enable_http1().build();
+        let connector = HttpsConnectorBuilder::new()
+            .with_tls_config(tls(settings, is_secure)?)
+            .https_or_http()
+            .enable_http1()
+            .build();
         Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), endpoints: endpoints.into() })
     }
 
-    /// The schema of an id; none: there is none.
+    /// Returns the schema with this id, preceded by the schemas that it refers to. Returns `None` if the registry does not have it.
     ///
     /// # Errors
-    /// If the registry refuses to say.
-    pub(super) async fn schema(&self, id: u32) -> Result<Option<Texts>> {
+    /// If the registry rejects the request, or the schema is of another type.
+    pub(super) async fn schema(&self, id: u32, expected: SchemaType) -> Result<Option<Vec<SchemaText>>> {
         let Some(answer) = self.ask(Method::GET, &format!("/schemas/ids/{id}"), None).await? else { return Ok(None) };
-        let kind = answer["schemaType"].as_str().unwrap_or("AVRO");
-        if kind != "AVRO" {
-            return Err(Error::new(
-                Code::Unsupported,
-                format!("schema {id} of the registry is one of {kind}, not of Avro"),
-            ));
+        let found = answer["schemaType"].as_str().unwrap_or(SchemaType::Avro.name());
+        if found != expected.name() {
+            let message = format!("schema {id} of the registry has the type {found}, not {}", expected.name());
+            return Err(Error::new(Code::Unsupported, message));
         }
         info!(id, "schema fetched from the registry");
         self.with_references(answer).await.map(Some)
     }
 
-    async fn with_references(&self, answer: Value) -> Result<Texts> {
-        let (mut texts, mut waiting, mut known) = (Vec::new(), vec![answer], BTreeSet::new());
-        while let Some(answer) = waiting.pop() {
+    async fn with_references(&self, answer: Value) -> Result<Vec<SchemaText>> {
+        let mut texts = Vec::new();
+        let mut waiting = vec![(String::new(), answer)];
+        let mut known = BTreeSet::new();
+        while let Some((name, answer)) = waiting.pop() {
             for reference in answer["references"].as_array().into_iter().flatten() {
                 let subject = reference["subject"].as_str().unwrap_or_default();
                 let path = format!("/subjects/{}/versions/{}", escaped(subject), reference["version"]);
@@ -160,9 +202,10 @@ impl Registry {
                     None => self.ask(Method::GET, &format!("{path}?deleted=true"), None).await?,
                     found => found,
                 };
-                waiting.push(found.ok_or_else(|| Error::not_found(format!("the registry has no schema at {path}")))?);
+                let found = found.ok_or_else(|| Error::not_found(format!("the registry has no schema at {path}")))?;
+                waiting.push((reference["name"].as_str().unwrap_or_default().to_owned(), found));
             }
-            texts.push(answer["schema"].as_str().unwrap_or_default().to_owned());
+            texts.push(SchemaText { name, text: answer["schema"].as_str().unwrap_or_default().to_owned() });
         }
         // Those that are referred to come first.
         texts.reverse();
@@ -303,18 +346,18 @@ fn basic(user: &[u8]) -> Result<HeaderValue> {
     secret(format!("Basic {}", STANDARD.encode(user)))
 }
 
-fn login(spec: &ConnectorSpec) -> Result<Option<HeaderValue>> {
-    if let Some(token) = setting(spec, "bearer-auth.token", "bearer.auth.token") {
+fn login(settings: Settings<'_>) -> Result<Option<HeaderValue>> {
+    if let Some(token) = settings.either("bearer-auth.token", "bearer.auth.token") {
         return secret(format!("Bearer {token}")).map(Some);
     }
-    let user = setting(spec, "basic-auth.user-info", "basic.auth.user.info");
-    let user = user.or_else(|| spec.text(&format!("{}.properties.schema.registry.basic.auth.user.info", name(spec))));
+    let user = settings.either("basic-auth.user-info", "basic.auth.user.info");
+    let user = user.or_else(|| settings.option("properties.schema.registry.basic.auth.user.info"));
     user.map(|user| basic(user.as_bytes())).transpose()
 }
 
 /// How https is spoken: with the system's certificates, or those that the table names.
-fn tls(spec: &ConnectorSpec, is_secure: bool) -> Result<ClientConfig> {
-    let file = |option: &str| setting(spec, option, &format!("schema.registry.{option}"));
+fn tls(settings: Settings<'_>, is_secure: bool) -> Result<ClientConfig> {
+    let file = |option: &str| settings.either(option, &format!("schema.registry.{option}"));
     let mut roots = RootCertStore::empty();
     match file("ssl.truststore.location") {
         Some(path) => {

@@ -1,0 +1,139 @@
+//! Verifies Confluent headers against a schema registry.
+//!
+//! A header must name a message that has the name of the table's message, and whose fields are compatible with it. A record of
+//! another name is malformed, so a table can select one type of a topic with `ignore-parse-errors`. A record of the table's own type
+//! is never skipped.
+
+use arrow_schema::Fields;
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+use tokio::runtime::Handle;
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Error, Result};
+
+use super::super::Flaw;
+use super::super::registry::{Registry, SchemaCache, SchemaType};
+use super::confluent::{self, Header, SCHEMA_IDS};
+use super::{compatibility, schema};
+
+/// The beginning of the registry's options.
+const PREFIX: &str = "protobuf.confluent";
+
+/// The number of distinct indexes whose verdict is remembered for each schema.
+const VERDICTS_MAX: usize = 256;
+
+/// The schemas with which the records of a table were written.
+pub(super) struct WriterSchemas {
+    message: MessageDescriptor,
+    /// The columns that the query reads.
+    columns: Fields,
+    cache: SchemaCache<Result<WriterSchema, Flaw>>,
+}
+
+struct WriterSchema {
+    file: FileDescriptor,
+    /// The result of the check for each of the encoded indexes that headers have had.
+    verdicts: Vec<(Vec<u8>, Result<(), Flaw>)>,
+}
+
+impl WriterSchemas {
+    /// Returns `None` if the table names no registry.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for invalid options.
+    pub(super) fn new(
+        spec: &ConnectorSpec,
+        message: &MessageDescriptor,
+        columns: &Fields,
+        io: &Handle,
+    ) -> Result<Option<Self>> {
+        if spec.text(&format!("{PREFIX}.url")).is_none() {
+            return Ok(None);
+        }
+        if spec.text(SCHEMA_IDS).is_some() {
+            return Err(Error::invalid(format!("the options '{PREFIX}.url' and '{SCHEMA_IDS}' exclude each other"))
+                .with_hint(
+                    "Remove one of them. With a registry, the schemas of the table's message need not be listed.",
+                ));
+        }
+        let cache = SchemaCache::new(Registry::new(spec, PREFIX)?, SchemaType::Protobuf, io);
+        Ok(Some(Self { message: message.clone(), columns: columns.clone(), cache }))
+    }
+
+    /// Fetches the schemas that these records name.
+    ///
+    /// # Errors
+    /// As [`SchemaCache::prepare`].
+    pub(super) async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
+        let headers = records.iter().filter_map(|record| confluent::split(record).ok()?.0);
+        self.cache.prepare(headers.map(|header| header.schema_id)).await
+    }
+
+    /// Checks the header of a prepared record.
+    ///
+    /// # Errors
+    /// Unless the table's message reads the record correctly.
+    pub(super) fn check(&mut self, header: &Header<'_>) -> Result<(), Flaw> {
+        let id = header.schema_id;
+        let writer =
+            self.cache.resolve(id, |texts| match schema::registered_file(texts, self.message.parent_pool()) {
+                Ok(file) => Ok(WriterSchema { file, verdicts: Vec::new() }),
+                Err(error) => Err(unverifiable(format!("schema {id} of the registry cannot be compiled: {error}"))),
+            })?;
+        let writer = writer.as_mut().map_err(|flaw| flaw.clone())?;
+        if let Some((_, verdict)) = writer.verdicts.iter().find(|(indexes, _)| indexes == header.encoded_indexes) {
+            return verdict.clone();
+        }
+        let verdict = judge(&writer.file, header, &self.message, &self.columns);
+        if writer.verdicts.len() < VERDICTS_MAX {
+            writer.verdicts.push((header.encoded_indexes.to_vec(), verdict.clone()));
+        }
+        verdict
+    }
+}
+
+#[cold]
+fn judge(file: &FileDescriptor, header: &Header<'_>, own: &MessageDescriptor, columns: &Fields) -> Result<(), Flaw> {
+    let id = header.schema_id;
+    let name = own.full_name();
+    // Serializers differ in whether they count the hidden entry types of maps.
+    let mut candidates: Vec<_> =
+        [false, true].into_iter().filter_map(|counts| message_at(file, header, counts)).collect();
+    candidates.dedup();
+    match candidates.as_slice() {
+        [] => Err(Flaw::of(format!("schema {id} of the registry has no message {:?}", Vec::from_iter(header.indexes())))),
+        [writer] if writer.full_name() == name => compatibility::check(writer, own, columns).map_err(|mut flaw| {
+            flaw.0.reason.push_str(&format!(" (schema {id} of the registry)"));
+            flaw.of_table().with_hint("Give the table a schema that is compatible with the writer's, or do not read this column.")
+        }),
+        [one, other] if one.full_name() == name || other.full_name() == name => Err(unverifiable(format!(
+            "the header names {} or {} of schema {id}, depending on whether the serializer counts map entries",
+            one.full_name(),
+            other.full_name()
+        ))),
+        [writer, ..] => Err(Flaw::of(format!("the record is a {} of schema {id}, not a {name}", writer.full_name())).with_hint(format!(
+            "To skip the records of other types, set 'protobuf.ignore-parse-errors' = 'true'. If the message was renamed, replace \
+             '{PREFIX}.url' with '{SCHEMA_IDS}'."
+        ))),
+    }
+}
+
+/// The message at the indexes of a header.
+fn message_at(file: &FileDescriptor, header: &Header<'_>, counts_map_entries: bool) -> Option<MessageDescriptor> {
+    let mut message: Option<MessageDescriptor> = None;
+    for index in header.indexes() {
+        let mut siblings: Vec<_> = match &message {
+            Some(parent) => parent.child_messages().collect(),
+            None => file.messages().collect(),
+        };
+        siblings.retain(|sibling| counts_map_entries || !sibling.is_map_entry());
+        message = Some(siblings.get(usize::try_from(index).ok()?)?.clone());
+    }
+    message.filter(|message| !message.is_map_entry())
+}
+
+/// The error for a record that may be of the table's type, and therefore must not be skipped.
+fn unverifiable(reason: String) -> Flaw {
+    Flaw::of(reason)
+        .of_table()
+        .with_hint(format!("Replace '{PREFIX}.url' with a list of the accepted headers in '{SCHEMA_IDS}'."))
+}
