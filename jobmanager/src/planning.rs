@@ -238,7 +238,7 @@ pub(crate) async fn new_job(
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
         let restoring = judged(node, restoring, (&request, &reach), &planned, &graph)?;
-        planned.warnings.extend(restore::removed_sink_warning(&restoring, &held, &graph, node));
+        planned.warnings.extend(restore::output_warnings(&restoring, &held, &graph, node).await);
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
         planned.plan.check()?;
         for state in &planned.plan.dropped {

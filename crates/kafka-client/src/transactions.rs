@@ -8,7 +8,9 @@
 //! is told which transactions were aborted.
 
 mod listing;
+mod topics;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ use crate::client::{Client, each};
 use crate::cluster::{Coordinated, To, topic_name};
 use crate::failure::check;
 use crate::records::Stamp;
-use crate::topic::TopicPartition;
+use crate::topic::{TopicId, TopicPartition};
 
 /// The newest version of `EndTxn` that leaves the producer's epoch as it is.
 const OLDER_END: i16 = 4;
@@ -44,6 +46,8 @@ pub struct Prepared {
     pub epoch: i16,
     /// A partition that it has written to and the offset of its first record there: tells how it ended after its id was used again.
     pub first: Option<(TopicPartition, i64)>,
+    /// The ids of the topics that it has written to, by name, as far as they are known.
+    pub topics: BTreeMap<String, TopicId>,
 }
 
 /// How a transaction has ended.
@@ -65,10 +69,11 @@ pub enum Outcome {
 impl Prepared {
     /// The same as bytes, to be stored. Later releases read them.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Self { transactional_id, producer_id, epoch, first } = self;
+        let Self { transactional_id, producer_id, epoch, first, topics } = self;
+        let topics: BTreeMap<_, _> = topics.iter().map(|(name, id)| (name, id.to_string())).collect();
         let first =
             first.as_ref().map(|(TopicPartition { topic, partition }, offset)| json!([&**topic, partition, offset]));
-        json!({ "id": transactional_id, "producer": producer_id, "epoch": epoch, "first": first })
+        json!({ "id": transactional_id, "producer": producer_id, "epoch": epoch, "first": first, "topics": topics })
             .to_string()
             .into_bytes()
     }
@@ -87,11 +92,15 @@ impl Prepared {
                     Some((TopicPartition::new(first[0].as_str()?, partition), first[2].as_i64()?))
                 }
             };
+            // Earlier releases did not store the topics.
+            let topics = stored["topics"].as_object().into_iter().flatten();
+            let topics = topics.map(|(name, id)| Some((name.clone(), id.as_str()?.parse().ok()?)));
             Some(Self {
                 transactional_id: stored["id"].as_str()?.to_owned(),
                 producer_id: stored["producer"].as_i64()?,
                 epoch: i16::try_from(stored["epoch"].as_i64()?).ok()?,
                 first,
+                topics: topics.collect::<Option<_>>()?,
             })
         };
         read().ok_or_else(|| Error::new(Code::Corrupt, "this is no prepared transaction"))
@@ -429,8 +438,9 @@ mod tests {
 
     #[test]
     fn prepared_transactions_are_stored_and_read_again() {
+        let topics = BTreeMap::from([("clicks".to_owned(), TopicId::new([1; 16]).unwrap())]);
         let mut prepared =
-            Prepared { transactional_id: "a\"b".to_owned(), producer_id: i64::MAX, epoch: -1, first: None };
+            Prepared { transactional_id: "a\"b".to_owned(), producer_id: i64::MAX, epoch: -1, first: None, topics };
         for first in [None, Some((TopicPartition::new("clicks", 7), 1 << 40))] {
             prepared.first = first;
             assert_eq!(Prepared::from_bytes(&prepared.to_bytes()).unwrap(), prepared);

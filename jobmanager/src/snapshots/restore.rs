@@ -17,12 +17,13 @@ use weir_types::ids::OperatorUid;
 use weir_types::output::CommittedSink;
 use weir_types::restore::{SourcePlan, SplitFate, StateTable};
 use weir_types::snapshot::OperatorSnapshot;
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, SinkTransaction};
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::snapshots::roots::Roots;
 use crate::snapshots::storage;
-use crate::tables::extents;
+use crate::tables::{extents, output};
 
 /// The number of partitions that a warning names.
 const NAMED_MAX: usize = 8;
@@ -88,18 +89,28 @@ pub(crate) async fn identified(mut restoring: Restoring, held: &Held, node: &Nod
     Ok(restoring)
 }
 
-/// Returns a warning if the snapshot holds transactions that may be uncommitted, of a sink that the job does not have.
-pub(crate) fn removed_sink_warning(
+/// Returns the warnings about transactions of the snapshot that may stay uncommitted.
+pub(crate) async fn output_warnings(
     restoring: &Restoring,
     held: &Held,
     graph: &JobGraph,
     node: &Node<Machine>,
-) -> Option<String> {
+) -> Vec<String> {
+    if node.read(|machine| machine.0.restored_commit_status(&restoring.record)) == Some(CommitStatus::Committed) {
+        return Vec::new();
+    }
+    let mut warnings = Vec::from_iter(removed_sink_warning(held, graph));
+    if !graph.options.other.contains_key(IGNORE_LOST_OUTPUT) {
+        warnings.extend(output::restore_warnings(graph, &SinkTransaction::in_snapshot(&held.manifest.operators)).await);
+    }
+    warnings
+}
+
+/// Returns a warning if the snapshot holds transactions of a sink that the job does not have.
+fn removed_sink_warning(held: &Held, graph: &JobGraph) -> Option<String> {
     let sinks = CommittedSink::of(graph);
     let is_removed = |part: &OperatorSnapshot| part.prepared.is_some() && sinks.iter().all(|sink| sink.uid != part.uid);
-    let status = node.read(|machine| machine.0.restored_commit_status(&restoring.record));
-    let may_lose_rows = status != Some(CommitStatus::Committed) && held.manifest.operators.iter().any(is_removed);
-    may_lose_rows.then(|| {
+    held.manifest.operators.iter().any(is_removed).then(|| {
         "the snapshot holds transactions of a sink that this script does not have; if the old job has not committed them, they \
          are committed only if another sink writes to the same destination"
             .to_owned()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use weir_connector_control::{Control, of};
 use weir_coordination::metadata::JobRecord;
 use weir_store_client::StoreClient;
+use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
@@ -55,6 +56,17 @@ pub(crate) async fn commit_restored(
         }
     }
     combine(results)
+}
+
+/// Returns a warning for each sink of a new job that cannot tell whether the restored transactions are committed.
+pub(crate) async fn restore_warnings(graph: &JobGraph, restored: &[SinkTransaction]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for sink in CommittedSink::of(graph) {
+        if let Some(connector) = of(sink.table.kind) {
+            warnings.extend(connector.restore_warning(&sink, &transactions_of(&sink.uid, restored)).await);
+        }
+    }
+    warnings
 }
 
 fn transactions_of(sink: &OperatorUid, all: &[SinkTransaction]) -> Vec<PreparedTransaction> {

@@ -216,6 +216,12 @@ pub trait Control: Send + Sync {
         Err(Error::internal(format!("connector '{}' does not commit output", sink.table.kind)))
     }
 
+    /// Returns a warning if [`Control::commit_restored`] would find no trace of these transactions, although they may be uncommitted
+    /// in a place that is not visible at the moment. This is called when the job is submitted.
+    async fn restore_warning(&self, _sink: &CommittedSink, _transactions: &[PreparedTransaction]) -> Option<String> {
+        None
+    }
+
     /// A job has ended and its output is settled for good: nothing but that stays behind. If it is abandoned, no other job goes on from it.
     async fn close(&self, _job: &JobRecord, _sink: &CommittedSink, _is_abandoned: bool) {}
 }

@@ -25,12 +25,14 @@ pub(super) struct Transactions {
     epoch: Epoch,
     begun: u64,
     open: Option<LiveTransaction>,
+    /// The creation time of the stream in which the open transaction was begun.
+    stream_created_at_ms: Option<u64>,
 }
 
 impl Transactions {
     /// None is open yet.
     pub(super) fn new(client: StoreClient, stream: StreamName, producer: ProducerId, epoch: Epoch) -> Self {
-        Self { client, stream, producer, epoch, begun: 0, open: None }
+        Self { client, stream, producer, epoch, begun: 0, open: None, stream_created_at_ms: None }
     }
 
     /// Makes sure that what is sent next belongs to a transaction.
@@ -42,6 +44,9 @@ impl Transactions {
         self.begun += 1;
         let spec = TransactionSpec { id, producer: self.producer.clone(), epoch: self.epoch, lease_ms: LEASE_MS };
         let live = patiently(&self.stream, || LiveTransaction::begin(&self.client, &self.stream, &spec)).await?;
+        // If the stream is replaced before this call, the transaction cannot be prepared.
+        let stream = patiently(&self.stream, || self.client.describe_stream(&self.stream)).await?;
+        self.stream_created_at_ms = Some(stream.created_at_ms);
         producer.enter_transaction(Some(live.number())).await?;
         self.open = Some(live);
         Ok(())
@@ -57,6 +62,7 @@ impl Transactions {
             producer: self.producer.to_string(),
             epoch: self.epoch.0,
             transaction: live.number().0,
+            stream_created_at_ms: self.stream_created_at_ms,
         };
         self.open = None;
         handle.encode().map(Some)

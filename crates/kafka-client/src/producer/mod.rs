@@ -8,7 +8,7 @@ mod driver;
 mod lanes;
 mod partitioner;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -20,7 +20,7 @@ use weir_types::{Code, Error, Result};
 use crate::client::Client;
 use crate::config::{Partitioner, Produce};
 use crate::records::Stamp;
-use crate::topic::TopicPartition;
+use crate::topic::{TopicId, TopicPartition};
 use crate::transactions::Prepared;
 use lanes::{Identity, Shared};
 pub use partitioner::partition_of;
@@ -70,6 +70,9 @@ pub struct Producer {
 struct Partitions {
     lanes: Vec<usize>,
     since: Instant,
+    id: Option<TopicId>,
+    /// Whether the open transaction has written to the topic. The id is then the one that the topic had before the first record.
+    is_in_transaction: bool,
     /// The partition that gets the next record which is not placed by its key.
     current: usize,
     /// The bytes that it has got since it became the current one.
@@ -129,7 +132,7 @@ impl Producer {
     /// # Errors
     /// `NOT_FOUND` if there is no such topic, and brokers create none by themselves.
     pub async fn partitions(&mut self, topic: &str) -> Result<i32> {
-        Ok(self.topic(topic).await?.lanes.len() as i32)
+        Ok(self.topic(topic, false).await?.lanes.len() as i32)
     }
 
     /// Queues a record; waits while the buffer is full. May be cancelled: then it is not queued.
@@ -182,6 +185,7 @@ impl Producer {
         self.flush().await?;
         let stamp = self.client.init_producer(Some(transactional_id)).await?;
         self.is_transactional = true;
+        self.topics.values_mut().for_each(|topic| topic.is_in_transaction = false);
         self.open = Some(transactional_id.to_owned());
         self.shared.identify(Some(Identity { stamp, transactional_id: Some(transactional_id.into()) }));
         Ok(())
@@ -198,7 +202,9 @@ impl Producer {
         let Some(identity) = self.shared.identify(None) else { return Ok(None) };
         let Some(first) = identity.first else { return Ok(None) };
         let Stamp { producer_id, epoch, .. } = identity.stamp;
-        Ok(Some(Prepared { transactional_id, producer_id, epoch, first }))
+        let written = self.topics.iter().filter(|(_, topic)| topic.is_in_transaction);
+        let topics = written.filter_map(|(name, topic)| Some((name.to_string(), topic.id?))).collect();
+        Ok(Some(Prepared { transactional_id, producer_id, epoch, first, topics }))
     }
 
     /// Drops what was not sent, and aborts the transaction. Afterwards the producer can be used again, whatever had failed.
@@ -213,7 +219,7 @@ impl Producer {
         let identity = self.shared.identify(None);
         let Some((transactional_id, identity)) = self.open.take().zip(identity) else { return Ok(()) };
         let Stamp { producer_id, epoch, .. } = identity.stamp;
-        let prepared = Prepared { transactional_id, producer_id, epoch, first: None };
+        let prepared = Prepared { transactional_id, producer_id, epoch, first: None, topics: BTreeMap::new() };
         self.client.end(&prepared, false).await.map(drop)
     }
 
@@ -230,7 +236,7 @@ impl Producer {
 
     /// Where a record goes.
     async fn lane(&mut self, record: &NewRecord<'_>, size: usize, settings: &Produce) -> Result<usize> {
-        let partitions = self.topic(record.topic).await?;
+        let partitions = self.topic(record.topic, self.open.is_some()).await?;
         let count = partitions.lanes.len();
         let number = match record.partition {
             Some(number) => usize::try_from(number).unwrap_or(usize::MAX),
@@ -241,9 +247,12 @@ impl Producer {
         })
     }
 
-    async fn topic(&mut self, topic: &str) -> Result<&mut Partitions> {
+    /// Returns the partitions of a topic. A topic that joins a transaction is looked up again, so that its id is current.
+    async fn topic(&mut self, topic: &str, joins_transaction: bool) -> Result<&mut Partitions> {
         let age_max = self.client.config().patience.metadata;
-        if self.topics.get(topic).is_none_or(|known| known.since.elapsed() > age_max) {
+        let is_outdated =
+            |known: &Partitions| known.since.elapsed() > age_max || (joins_transaction && !known.is_in_transaction);
+        if self.topics.get(topic).is_none_or(is_outdated) {
             let found = self.client.metadata(Some(&[topic]), true).await?;
             let count = found.first().map_or(0, |found| found.partitions.len());
             if count == 0 {
@@ -253,10 +262,16 @@ impl Producer {
             let known = self.topics.entry(Arc::clone(&name)).or_insert_with(|| Partitions {
                 lanes: Vec::new(),
                 since: Instant::now(),
+                id: None,
+                is_in_transaction: false,
                 current: std::process::id() as usize % count,
                 current_bytes: 0,
             });
             known.since = Instant::now();
+            if !known.is_in_transaction {
+                known.id = found.first().and_then(|found| found.id);
+                known.is_in_transaction = joins_transaction;
+            }
             for partition in known.lanes.len()..count {
                 let partition = TopicPartition { topic: Arc::clone(&name), partition: partition as i32 };
                 known.lanes.push(self.shared.open_lane(partition, self.client.config().produce.batch_bytes_max));

@@ -177,6 +177,7 @@ fn open(state: TransactionState) -> Option<OpenTransaction> {
             producer_id: state.producer_id,
             epoch: state.epoch,
             first: None,
+            topics: BTreeMap::new(),
         },
     })
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::jobs::{job_in_state, job_until};
 use weir_integration_tests::kafka::Topics;
-use weir_kafka_client::Stage;
+use weir_kafka_client::{Client, Config, OffsetAt, Stage, TopicPartition};
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 use weir_service::failpoint;
 use weir_testkit::kafka::{Kafka, Options};
@@ -340,4 +340,75 @@ async fn a_prepared_transaction_of_a_stream_that_is_aborted_by_hand_fails_the_jo
     let (detail, _) = loss_of(&cluster, &job).await;
     assert!(detail.contains(&format!("transaction {id} was aborted")), "{detail}");
     assert_eq!(read(&cluster, "test/out"), Vec::<Value>::new());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_created_again_before_the_commit_fails_the_job() {
+    let mut cluster = Cluster::start(1, 1);
+    let sink = "'connector' = 'stream-store', 'stream' = 'test/out', 'sink.delivery-guarantee' = 'exactly-once'";
+    let job = copying_stream(&cluster, sink, "1 h").await;
+    savepoint_without_commit(&mut cluster, &job).await;
+    for arguments in [&["stream", "delete", "test/out", "--force"][..], &["stream", "create", "test/out"]] {
+        let ran = cluster.weir(arguments);
+        assert_eq!(ran.code, 0, "{}", ran.stderr);
+    }
+    cluster.restart("jobmanager");
+    let (detail, _) = loss_of(&cluster, &job).await;
+    assert!(detail.contains("stream test/out was deleted and created again"), "{detail}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_is_created_again_fails_the_job_only_if_a_transaction_had_written_to_it() {
+    let Some(topics) = Topics::start(TOPICS).await else { return };
+    let cluster = Cluster::start(1, 1);
+    let create_again = async || {
+        topics.client.delete_topic("out").await.expect("a topic");
+        topics.create("out", 2).await;
+    };
+    let job = submit(&cluster, &kafka_script(&topics), &[]);
+    for ids in [0..10, 10..20] {
+        topics.append("in", None, &rows(ids.clone())).await;
+        has_read(&cluster, &job, ids.end).await;
+        cluster.weir_json(&["savepoint", &job]);
+        assert_eq!(sorted(topics.read("out").await), rows(ids));
+        create_again().await;
+    }
+
+    topics.append("in", None, &rows(20..21)).await;
+    let partitions = [0, 1].map(|partition| TopicPartition::new("out", partition));
+    let properties = [("bootstrap.servers".to_owned(), topics.brokers.clone())].into();
+    let uncommitted = Client::new(Config::from_properties(&properties).expect("properties"));
+    let deadline = Instant::now() + DEADLINE;
+    while uncommitted.offsets(&partitions, OffsetAt::Latest).await.expect("offsets").values().sum::<i64>() == 0 {
+        assert!(Instant::now() < deadline, "the row is not written");
+    }
+    create_again().await;
+    assert_eq!(cluster.weir(&["stop", &job]).code, OUTPUT_LOST_EXIT_CODE);
+    let (detail, _) = loss_of(&cluster, &job).await;
+    assert!(detail.contains("topic 'out' was deleted after the rows were written"), "{detail}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_in_another_cluster_warns_if_the_output_directory_has_no_file_of_the_old_job() {
+    let cluster = Cluster::start(1, 1);
+    let files = PathBuf::from(cluster.path("out"));
+    let job =
+        copying_stream(&cluster, &format!("'connector' = 'filesystem', 'path' = '{}'", files.display()), "1 h").await;
+    cluster.weir_json(&["stop", &job]);
+    let savepoints = cluster.weir_json(&["snapshots", "list", "--savepoints"]);
+    let savepoint = savepoints[0]["directory"].as_str().expect("a directory");
+    let script = cluster.path("job.sql");
+    let warns = |cluster: &Cluster, options: &[&str]| {
+        let arguments = [&["run", "-d", "--allow-duplicates", "-s", savepoint], options, &[&script]].concat();
+        let restored = cluster.weir_json(&arguments);
+        cluster.weir_json(&["cancel", restored["id"].as_str().expect("an id")]);
+        restored["warnings"].to_string().contains("has no file of the job that took the snapshot")
+    };
+    let other_cluster = Cluster::start(1, 1);
+    append_input(&other_cluster);
+    assert!(!warns(&other_cluster, &[]));
+    fs::rename(&files, cluster.path("unmounted")).expect("a directory");
+    assert!(warns(&other_cluster, &[]));
+    assert!(!warns(&other_cluster, &["-D", IGNORE_LOSS]));
+    assert!(!warns(&cluster, &[]), "this cluster has confirmed the commit");
 }

@@ -2,18 +2,20 @@
 //!
 //! A commit renames hidden files. When it is repeated, a missing hidden file may have been deleted, or it may have been committed and
 //! then moved away by a consumer. To tell the two apart, the first try counts the files and records the barrier in the job's marker
-//! file before it renames any of them. Later tries skip the count for that barrier.
+//! file before it renames any of them. Later tries skip the count for that barrier. A try that cannot rename some files
+//! records their names there too, because these are known not to be committed: the next try must find them.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
 use weir_types::output::{CommitMark, Settlement, Writers};
 use weir_types::transaction::PreparedTransaction;
 
-use super::{marker, parts, staged};
+use super::marker::{self, CommitProgress};
+use super::{parts, staged};
 use crate::Handle;
 
 /// The files that one subtask has prepared at one barrier. Their names follow from these fields and the barrier.
@@ -39,7 +41,7 @@ pub(super) fn settle(
     settlement: &Settlement,
     transactions: &[PreparedTransaction],
 ) -> io::Result<Vec<String>> {
-    let lost = verify(table, family, transactions)?;
+    let lost = commit_listed(table, family, transactions)?;
     let settled = parts::settle(table, family, chain, settlement)?;
     tracing::debug!(directory = %table.display(), settled.committed, settled.removed, "output settled");
     Ok(lost)
@@ -59,45 +61,97 @@ pub(super) fn of_restored(chain: ChainId, transactions: &[PreparedTransaction]) 
     Some((family, Settlement { commit: Some(CommitMark { writers, barrier }), below: None }))
 }
 
-fn verify(table: &Path, family: &str, transactions: &[PreparedTransaction]) -> io::Result<Vec<String>> {
+/// The paths of prepared files, relative to the table's directory, by attempt, subtask and barrier.
+type FilesByWriter = BTreeMap<(Attempt, u32, BarrierId), Vec<PathBuf>>;
+
+/// Renames the files of these transactions. Returns a description of each loss.
+fn commit_listed(table: &Path, family: &str, transactions: &[PreparedTransaction]) -> io::Result<Vec<String>> {
     let Some(newest) = transactions.iter().map(|transaction| transaction.barrier).max() else { return Ok(Vec::new()) };
-    let found = count_prepared(table, family)?;
-    // This is read after the count, because a concurrent try records the barrier before it renames files.
-    let verified = marker::verified(table, family)?;
+    let mut found = list_prepared(table, family)?;
+    // This is read after the listing, because a concurrent try records the barrier before it renames files.
+    let mut progress = marker::progress(table, family)?;
     let mut lost = Vec::new();
-    for transaction in transactions.iter().filter(|transaction| transaction.barrier > verified) {
+    let mut waiting = Vec::new();
+    for transaction in transactions {
         let Some(PreparedFiles { attempt, subtask, files, .. }) = PreparedFiles::decode(transaction) else { continue };
-        let present = found.get(&(Attempt(attempt), subtask, transaction.barrier)).copied().unwrap_or(0);
-        if present < files {
+        let present = found.remove(&(Attempt(attempt), subtask, transaction.barrier)).unwrap_or_default();
+        if transaction.barrier > progress.verified && present.len() < files {
             let pattern = format!(".part-{family}-{attempt}-{subtask}-*.prepared-{}", transaction.barrier);
-            lost.push(format!("{} of {files} files named {pattern} were deleted", files - present));
+            lost.push(format!("{} of {files} files named {pattern} were deleted", files - present.len()));
         }
+        waiting.extend(present);
     }
-    if lost.is_empty() && newest > verified {
-        marker::set_verified(table, family, newest)?;
+    if !lost.is_empty() {
+        return Ok(lost);
     }
-    Ok(lost)
+    if newest > progress.verified {
+        progress.verified = newest;
+        marker::set_progress(table, family, &progress)?;
+    }
+    rename_all(table, family, waiting, &progress)
 }
 
-/// Counts the prepared files of a family by attempt, subtask and barrier.
-fn count_prepared(table: &Path, family: &str) -> io::Result<BTreeMap<(Attempt, u32, BarrierId), usize>> {
+/// Renames prepared files, and records those for which that fails. Returns a description of each file that is gone.
+fn rename_all(table: &Path, family: &str, files: Vec<PathBuf>, progress: &CommitProgress) -> io::Result<Vec<String>> {
+    let mut unrenamed = Vec::new();
+    for hidden in &progress.unrenamed {
+        let Some(visible) = committed_path(family, hidden) else { continue };
+        if !table.join(hidden).try_exists()? && !table.join(visible).is_file() {
+            unrenamed.push(hidden.clone());
+        }
+    }
+    let describe = |hidden: &PathBuf| format!("file {} was deleted", hidden.display());
+    let mut lost: Vec<String> = unrenamed.iter().map(describe).collect();
+    let mut failure = None;
+    for hidden in files {
+        let Some(visible) = committed_path(family, &hidden) else { continue };
+        match rename(&table.join(&hidden), &table.join(visible)) {
+            Ok(true) => continue,
+            Ok(false) => lost.push(describe(&hidden)),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+        unrenamed.push(hidden);
+    }
+    let mut recorded = Ok(());
+    if unrenamed != progress.unrenamed {
+        recorded = marker::set_progress(table, family, &CommitProgress { verified: progress.verified, unrenamed });
+    }
+    failure.map_or(recorded, Err).map(|()| lost)
+}
+
+/// Returns false if neither file exists. A concurrent try may have renamed the file already.
+fn rename(hidden: &Path, visible: &Path) -> io::Result<bool> {
+    visible.parent().map_or(Ok(()), weir_durable::create_directories)?;
+    match fs::rename(hidden, visible) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !hidden.try_exists()? => Ok(visible.is_file()),
+        renamed => renamed.map(|()| true),
+    }
+}
+
+/// The path that a prepared file has after its commit.
+fn committed_path(family: &str, hidden: &Path) -> Option<PathBuf> {
+    let (part, _) = parts::PartName::parse_prepared(family, hidden.file_name()?.to_str()?)?;
+    let directory = hidden.parent()?;
+    Some(directory.strip_prefix(staged::STAGED).unwrap_or(directory).join(part.to_string()))
+}
+
+fn list_prepared(table: &Path, family: &str) -> io::Result<FilesByWriter> {
     let mut directories = vec![table.to_owned()];
     staged::below(&table.join(staged::STAGED), &mut directories)?;
-    let mut counts = BTreeMap::new();
+    let mut files = FilesByWriter::new();
     for directory in &directories {
+        let relative = directory.strip_prefix(table).unwrap_or(directory);
         for name in staged::names(directory)? {
             if let Some((part, barrier)) = parts::PartName::parse_prepared(family, &name) {
-                *counts.entry((part.attempt, part.subtask, barrier)).or_default() += 1;
+                files.entry((part.attempt, part.subtask, barrier)).or_default().push(relative.join(name));
             }
         }
     }
-    Ok(counts)
+    Ok(files)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     const FAMILY: &str = "j-u";
@@ -137,6 +191,38 @@ mod tests {
         assert_eq!(commit(table.path(), &transactions), ["1 of 2 files named .part-j-u-1-0-*.prepared-4 were deleted"]);
         assert!(table.path().join("dt=1").join(part(1).to_string()).exists());
         assert_eq!(commit(table.path(), &transactions).len(), 1);
+    }
+
+    /// Makes one try whose rename into the partition fails, because a file has the partition's name.
+    fn fail_once(table: &Path, transactions: &[PreparedTransaction]) {
+        let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
+        fs::write(table.join("dt=1"), "").unwrap();
+        settle(table, &family, CHAIN, &settlement, transactions).unwrap_err();
+        fs::remove_file(table.join("dt=1")).unwrap();
+    }
+
+    #[test]
+    fn a_file_that_is_deleted_between_two_tries_of_its_rename_is_reported_by_every_later_try() {
+        let table = tempfile::tempdir().unwrap();
+        let transactions = prepare(table.path());
+        fail_once(table.path(), &transactions);
+        fail_once(table.path(), &transactions);
+        fs::remove_dir_all(table.path().join(staged::STAGED)).unwrap();
+        for _ in 0..2 {
+            let expected = "file .staged/dt=1/.part-j-u-1-0-1.json.prepared-4 was deleted";
+            assert_eq!(commit(table.path(), &transactions), [expected]);
+        }
+    }
+
+    #[test]
+    fn files_that_a_consumer_moves_between_and_after_the_tries_of_a_commit_are_not_lost() {
+        let table = tempfile::tempdir().unwrap();
+        let transactions = prepare(table.path());
+        fail_once(table.path(), &transactions);
+        fs::remove_file(table.path().join(part(0).to_string())).unwrap();
+        assert_eq!(commit(table.path(), &transactions), Vec::<String>::new());
+        fs::remove_file(table.path().join("dt=1").join(part(1).to_string())).unwrap();
+        assert_eq!(commit(table.path(), &transactions), Vec::<String>::new());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Marker files: by them, who writes to a directory and who commits there know that they see the same one.
 //!
 //! ```text
-//! .beacon-FAMILY-ATTEMPT          in a table's directory; holds the last barrier whose files were counted, see super::commit
+//! .beacon-FAMILY-ATTEMPT          in a table's directory; holds the progress of commits, see super::commit
 //! ```
 //!
 //! A decision about output finds files by their names, and one that finds none has been carried out before. But an empty mount
@@ -18,6 +18,25 @@ use super::parts::gone_is_fine;
 
 const MARKER: &str = ".beacon-";
 
+/// The progress of a sink's commits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CommitProgress {
+    /// The last barrier whose prepared files were all found before their commit began, or 0.
+    pub(super) verified: BarrierId,
+    /// The prepared files that the last try could not rename, relative to the table's directory.
+    pub(super) unrenamed: Vec<PathBuf>,
+}
+
+impl CommitProgress {
+    /// The barrier is in the first line, and the files follow as a JSON array. Bytes after that are left over from a longer array.
+    fn parse(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes);
+        let (barrier, files) = text.split_once('\n').unwrap_or((&text, ""));
+        let unrenamed = serde_json::Deserializer::from_str(files).into_iter().next().and_then(Result::ok);
+        Self { verified: BarrierId(barrier.trim().parse().unwrap_or(0)), unrenamed: unrenamed.unwrap_or_default() }
+    }
+}
+
 /// Where the marker file of an attempt is; families are [`file_family`](super::parts::file_family) ones.
 pub fn path(directory: &Path, family: &str, attempt: Attempt) -> PathBuf {
     directory.join(format!("{MARKER}{family}-{attempt}"))
@@ -29,24 +48,25 @@ pub fn path(directory: &Path, family: &str, attempt: Attempt) -> PathBuf {
 /// Whatever the operating system says.
 pub fn put(directory: &Path, family: &str, attempt: Attempt) -> io::Result<()> {
     weir_durable::create_directories(directory)?;
-    let verified = verified(directory, family)?;
+    let progress = progress(directory, family)?;
     let marker = File::options().write(true).create(true).truncate(false).open(path(directory, family, attempt))?;
-    if verified > BarrierId(0) {
-        write_barrier(marker, verified)?;
+    if progress.verified > BarrierId(0) {
+        write_progress(marker, &progress)?;
     }
     weir_durable::sync_directory(directory)?;
     remove(directory, family, attempt)
 }
 
-/// Returns the last barrier whose prepared files were all found before their commit began, or 0.
-pub(super) fn verified(directory: &Path, family: &str) -> io::Result<BarrierId> {
-    let mut newest = BarrierId(0);
+/// Returns the progress that the marker files record.
+pub(super) fn progress(directory: &Path, family: &str) -> io::Result<CommitProgress> {
+    let mut newest = CommitProgress { verified: BarrierId(0), unrenamed: Vec::new() };
     for attempt in marked(directory, family)? {
-        match fs::read(path(directory, family, attempt)) {
-            Ok(bytes) => newest = newest.max(BarrierId(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0))),
+        match fs::read(path(directory, family, attempt)).map(|bytes| CommitProgress::parse(&bytes)) {
+            Ok(found) if found.verified > newest.verified => newest = found,
+            Ok(_) => {}
             // A new attempt has just replaced the marker file.
             Err(error) if error.kind() == io::ErrorKind::NotFound && !marked(directory, family)?.contains(&attempt) => {
-                return verified(directory, family);
+                return progress(directory, family);
             }
             Err(error) => return Err(error),
         }
@@ -54,15 +74,16 @@ pub(super) fn verified(directory: &Path, family: &str) -> io::Result<BarrierId> 
     Ok(newest)
 }
 
-/// Records durably that all files were found that were prepared up to `barrier`.
-pub(super) fn set_verified(directory: &Path, family: &str, barrier: BarrierId) -> io::Result<()> {
+/// Records the progress durably.
+pub(super) fn set_progress(directory: &Path, family: &str, progress: &CommitProgress) -> io::Result<()> {
     let newest = marked(directory, family)?.into_iter().max().ok_or(io::ErrorKind::NotFound)?;
-    write_barrier(File::options().write(true).open(path(directory, family, newest))?, barrier)
+    write_progress(File::options().write(true).open(path(directory, family, newest))?, progress)
 }
 
-/// The width is fixed, so that a new value replaces the old one without a truncation that a crash could interrupt.
-fn write_barrier(mut marker: File, barrier: BarrierId) -> io::Result<()> {
-    marker.write_all(format!("{:020}\n", barrier.0).as_bytes())?;
+/// Overwrites the beginning of the file. It is not truncated first, because a crash could leave it empty.
+fn write_progress(mut marker: File, progress: &CommitProgress) -> io::Result<()> {
+    let unrenamed = serde_json::to_string(&progress.unrenamed)?;
+    marker.write_all(format!("{:020}\n{unrenamed}\n", progress.verified.0).as_bytes())?;
     marker.sync_data()
 }
 

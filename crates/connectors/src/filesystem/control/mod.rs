@@ -24,15 +24,19 @@ use weir_types::ids::Attempt;
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::SplitPosition;
 use weir_types::splits::SPLITS_MAX;
-use weir_types::transaction::PreparedTransaction;
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
 use weir_types::{Code, Error, Result};
 
+use self::commit::PreparedFiles;
 use self::parts::file_family;
 use crate::bounds::Bounds;
-use crate::{Control, Found, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
+use crate::{Control, Found, Handle, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
 
 /// How long it may take to look for new files.
 const LOOK_WITHIN: Duration = Duration::from_secs(60);
+
+/// How long a restore may look for the files of the job that took its snapshot.
+const TRACE_WITHIN: Duration = Duration::from_secs(10);
 
 /// What a row is guessed to take in a file. Wider ones count as several, and cost as much.
 const ROW_BYTES: u64 = 100;
@@ -130,6 +134,20 @@ impl Control for Files {
         .await
     }
 
+    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
+        let handle = transactions.iter().filter_map(PreparedFiles::decode).find(|handle| handle.files > 0)?;
+        let root = PathBuf::from(path(&sink.table).ok()?);
+        let bounds = Bounds::of(&sink.table);
+        let warning = format!(
+            "{} has no file of the job that took the snapshot. If it is not mounted, and that job has not committed the snapshot's \
+             output, these rows are missing: cancel this job, mount the directory and restore again. If the directory was cleaned \
+             up, SET '{IGNORE_LOST_OUTPUT}' = 'true' to suppress this warning",
+            root.display()
+        );
+        let found = looks::look(root.clone(), TRACE_WITHIN, move || Ok(has_files_of(&bounds, &root, &handle.family)));
+        (found.await != Ok(true)).then_some(warning)
+    }
+
     /// Marker files go. If nobody goes on from the job, the partitions that it had begun stay as they are.
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, is_abandoned: bool) {
         let Ok((path, family)) = directory(job, sink) else { return };
@@ -148,6 +166,16 @@ impl Control for Files {
         });
         let _logged = closed.await;
     }
+}
+
+/// Whether a directory has a marker file or a committed file of a family, which shows that the family was written there.
+fn has_files_of(bounds: &Bounds, root: &Path, family: &str) -> bool {
+    let prefix = format!("part-{family}-");
+    let is_committed = |path: &String| path.rsplit('/').next().is_some_and(|name| name.starts_with(&prefix));
+    let is_marked = bounds.check(root).is_ok() && marker::is_there(root, family, Attempt(0)).unwrap_or(false);
+    // A listing that is cut short may lack the files, but it is not that of an empty mount point.
+    let shows_family = |files: Vec<String>| files.len() as u64 > SPLITS_MAX || files.iter().any(is_committed);
+    is_marked || listing::visible_files_within(bounds, root, SPLITS_MAX).is_ok_and(shows_family)
 }
 
 /// The files of a table that are there now, or their parts.

@@ -7,8 +7,7 @@
 //! ```
 //!
 //! A decision finds files by their names; snapshots store only their number ([`super::commit`]).
-//! Carrying it out again changes nothing. Whoever carries it
-//! out has to know that it is the right directory, see [`super::marker`].
+//! Applying a decision again changes nothing. The caller must first check that it sees the right directory, see [`super::marker`].
 
 use std::fmt;
 use std::fs;
@@ -130,7 +129,7 @@ pub fn settle(directory: &Path, family: &str, chain: ChainId, settlement: &Settl
 }
 
 /// Carries out a decision about the files that wait in one directory: those that are committed go to `target`. Both are made
-/// durable by `sync`, even if nothing waits any more: whoever renamed the files may have ended before that.
+/// durable by `sync`, even if nothing waits any more: an earlier try may have ended between renaming and syncing.
 pub(crate) fn settle_directory(
     directory: &Path,
     target: &Path,

@@ -41,7 +41,8 @@ pub(super) async fn settle(
     {
         outcomes.extend(more);
     }
-    check_outcomes(sink, &outcomes)
+    check_outcomes(sink, &outcomes)?;
+    check_topics(client, sink, &reported).await
 }
 
 /// See [`Control::commit_restored`](crate::Control::commit_restored).
@@ -53,7 +54,17 @@ pub(super) async fn commit_restored(
     let mut outcomes =
         commit(client, transactions.iter().filter_map(|restored| handle(restored).ok()).collect()).await?;
     outcomes.retain(|(_, outcome)| *outcome != Outcome::Forgotten);
-    check_outcomes(sink, &outcomes)
+    check_outcomes(sink, &outcomes)?;
+    // Deleting a topic after the commit is no loss.
+    outcomes.retain(|(_, outcome)| *outcome == Outcome::Committed);
+    check_topics(client, sink, &Vec::from_iter(outcomes.into_iter().map(|(prepared, _)| prepared))).await
+}
+
+/// Returns `OUTPUT_LOST` if a topic to which these transactions have written no longer exists.
+async fn check_topics(client: &Client, sink: &CommittedSink, transactions: &[Prepared]) -> Result<()> {
+    let deleted = client.deleted_topics(transactions).await?;
+    let describe = |topic: &String| format!("topic '{topic}' was deleted after the rows were written to it");
+    crate::check_lost(sink, deleted.iter().map(describe).collect())
 }
 
 fn handle(transaction: &PreparedTransaction) -> Result<Prepared> {

@@ -27,6 +27,9 @@ pub struct TransactionHandle {
     pub epoch: u64,
     /// The number of the transaction in the stream.
     pub transaction: u64,
+    /// The creation time of the stream, which distinguishes it from a later one of the same name. Earlier releases did not store it.
+    #[serde(default)]
+    pub stream_created_at_ms: Option<u64>,
 }
 
 impl Handle for TransactionHandle {}
@@ -58,10 +61,16 @@ pub(super) async fn settle(
         return Ok(());
     }
     // The others were committed by an earlier try, unless a user has aborted them or deleted the stream.
-    match find_aborted(store, &stream, transactions).await? {
-        Some(aborted) => check_lost(sink, aborted),
-        None => check_lost(sink, vec![format!("stream {stream} was deleted")]),
+    let aborted = find_aborted(store, &stream, transactions).await?;
+    let (Some(aborted), Some(info)) = (aborted, ask(store.describe_stream(&stream)).await?) else {
+        return check_lost(sink, vec![format!("stream {stream} was deleted")]);
+    };
+    let mut written =
+        transactions.iter().filter_map(|transaction| TransactionHandle::decode(transaction)?.stream_created_at_ms);
+    if written.any(|created_at_ms| created_at_ms != info.created_at_ms) {
+        return check_lost(sink, vec![format!("stream {stream} was deleted and created again")]);
     }
+    check_lost(sink, aborted)
 }
 
 /// See [`Control::commit_restored`](crate::Control::commit_restored).
@@ -106,5 +115,19 @@ async fn ask<T>(request: impl Future<Output = Result<T>>) -> Result<Option<T>> {
         Ok(Err(error)) if error.code == Code::NotFound => Ok(None),
         Ok(response) => response.map(Some),
         Err(_) => Err(Error::unavailable("the stream store does not answer")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_types::ids::BarrierId;
+
+    use super::*;
+
+    #[test]
+    fn a_handle_of_an_earlier_release_is_decoded() {
+        let handle = r#"{"producer":"p","epoch":1,"transaction":7}"#.to_owned();
+        let decoded = TransactionHandle::decode(&PreparedTransaction { barrier: BarrierId(1), handle }).unwrap();
+        assert_eq!((decoded.transaction, decoded.stream_created_at_ms), (7, None));
     }
 }
