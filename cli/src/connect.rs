@@ -128,7 +128,7 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
     }
 }
 
-/// Connects to the JobManager at `address`, if it leads. Where there are `others`, one that does not answer is passed over.
+/// Connects to the JobManager at `address`, if it leads. Where there are `others`, one that does not respond is skipped.
 async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
     let dial = Dial::new(Whom::JobManagers, address)
         .map_err(|_| Error::invalid(format!("{address:?} is not an address")).with_hint("Write HOST:PORT."))?

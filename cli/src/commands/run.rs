@@ -99,7 +99,7 @@ async fn attend(global: &Global, job: &pb::SubmitReply) -> Result<Option<pb::Job
             if global.json {
                 output::print_json(&submitted(job))?;
             } else {
-                output::print(&format!("\nJob {} goes on; stop it with `weir stop {}`\n", job.job_id, job.job_id))?;
+                output::print(&format!("\nJob {} keeps running; stop it with `weir stop {}`\n", job.job_id, job.job_id))?;
             }
             Ok(None)
         }
