@@ -20,6 +20,9 @@ use crate::operator::Spillable;
 use crate::runtime::chain::named;
 use crate::runtime::spill::SpillSpace;
 
+/// Snapshots may hold this much even if state fills the budget. Without it, a small budget would allow no snapshot at all.
+const SNAPSHOT_RESERVE: u64 = 64 << 20;
+
 /// A limit that all subtasks and channels of one TaskManager share.
 #[derive(Debug)]
 pub struct MemoryBudget {
@@ -79,6 +82,12 @@ impl MemoryBudget {
     /// Whether snapshots do not fit beside the rest.
     pub(crate) fn is_crowded(&self) -> bool {
         self.used().saturating_add(self.used_by_snapshots()) > self.limit
+    }
+
+    /// The most that snapshots may hold together. Only a budget that spills, as that of a TaskManager does, has the reserve.
+    fn snapshot_limit(&self) -> u64 {
+        let reserve = if self.spill.is_some() { SNAPSHOT_RESERVE } else { 0 };
+        self.limit.saturating_sub(self.used()).max(reserve)
     }
 
     /// Has snapshots give way if not all fits.
@@ -199,8 +208,12 @@ impl SnapshotMemory for SnapshotAccount {
         self.budget.snapshots.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    fn available(&self) -> u64 {
+        self.budget.snapshot_limit().saturating_sub(self.budget.used_by_snapshots())
+    }
+
     fn check(&self) -> Result<()> {
-        if !self.budget.is_crowded() {
+        if self.budget.used_by_snapshots() <= self.budget.snapshot_limit() {
             return Ok(());
         }
         let held = self.held.load(Ordering::Relaxed);

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::fs::{Advice, fadvise};
 use weir_types::{Code, Error, Result};
@@ -51,7 +51,7 @@ impl SpillDisk {
         let file = file.map_err(|error| self.failed("keep", &error))?;
         // Only an advice: reading ahead of a key would push others out of the cache.
         let _advised = fadvise(&file, 0, None, Advice::Random);
-        Ok(SpillFile { file, disk: Arc::clone(self), bytes: 0 })
+        Ok(SpillFile { file, disk: Arc::clone(self), bytes: 0, is_damaged: AtomicBool::new(false) })
     }
 
     fn failed(&self, what: &str, error: &io::Error) -> Error {
@@ -72,9 +72,20 @@ pub(super) struct SpillFile {
     file: File,
     pub(super) disk: Arc<SpillDisk>,
     bytes: u64,
+    is_damaged: AtomicBool,
 }
 
 impl SpillFile {
+    /// Records that the file cannot be read back, and returns `error`.
+    pub(super) fn mark_damaged(&self, error: Error) -> Error {
+        self.is_damaged.store(true, Ordering::Relaxed);
+        error
+    }
+
+    pub(super) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
+    }
+
     pub(super) fn len(&self) -> u64 {
         self.bytes
     }
@@ -96,7 +107,7 @@ impl SpillFile {
     }
 
     pub(super) fn read(&self, offset: u64, into: &mut [u8]) -> Result<()> {
-        self.file.read_exact_at(into, offset).map_err(|error| self.disk.failed("read", &error))
+        self.file.read_exact_at(into, offset).map_err(|error| self.mark_damaged(self.disk.failed("read", &error)))
     }
 
     /// Reads what the kernel has at hand, and answers whether that was all. If not, the disk is asked for it meanwhile: so many reads

@@ -11,9 +11,9 @@ use weir_types::Result;
 use weir_types::snapshot::{SHARED_PREFIX, StateFile};
 
 use super::merge::visit;
-use super::rows::{Decoder, Table, hash_field};
+use super::rows::{Decoder, Table, batch_bytes, hash_field};
 use super::run::{RunFile, Stamp};
-use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, EXTENSION, delete_files};
+use crate::format::file::{BLOCK_ROWS, EXTENSION, delete_files};
 use crate::format::writer::TableWriter;
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::memory::{Held, Memory};
@@ -62,6 +62,11 @@ pub fn write_spilled(
 }
 
 impl FrozenSpill {
+    /// Whether reading one of the runs has failed. Only a restore brings that state back.
+    pub fn is_damaged(&self) -> bool {
+        self.runs.iter().any(|run| run.file.is_damaged())
+    }
+
     pub(crate) fn table_names(&self) -> impl Iterator<Item = &str> {
         self.tables.iter().map(|table| table.name.as_str())
     }
@@ -82,7 +87,7 @@ impl FrozenSpill {
 
     fn write(&self, base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
         // A block of each table as it grows, and as it is encoded.
-        let _held = Held::new(&self.memory, 2 * self.tables.len() * BLOCK_BYTES);
+        let _held = Held::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
         let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
         let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
         let (store, prefix) = (to.store, to.prefix);

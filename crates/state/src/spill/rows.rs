@@ -78,9 +78,15 @@ pub(super) struct Decoder<'t> {
     tables: Vec<Growing<'t>>,
 }
 
+/// The size of a batch of each of `tables` tables. They grow side by side, so many tables get smaller batches.
+pub(super) fn batch_bytes(tables: usize) -> usize {
+    (4 * BLOCK_BYTES / tables.max(1)).clamp(64 << 10, BLOCK_BYTES)
+}
+
 /// The next batch of a table.
 struct Growing<'t> {
     table: &'t Table,
+    bytes_max: usize,
     hashes: Vec<u64>,
     columns: Vec<Column>,
     bytes: usize,
@@ -104,7 +110,7 @@ impl<'t> Decoder<'t> {
         };
         let growing = |table: &'t Table| {
             let columns = table.forms.iter().map(column).collect();
-            Growing { table, hashes: Vec::new(), columns, bytes: 0 }
+            Growing { table, bytes_max: batch_bytes(tables.len()), hashes: Vec::new(), columns, bytes: 0 }
         };
         Self { tables: tables.iter().map(growing).collect() }
     }
@@ -117,7 +123,7 @@ impl<'t> Decoder<'t> {
             let table = self.tables.get_mut(number as usize).ok_or_else(unreadable)?;
             for _ in 0..rows {
                 table.add(hash, &mut bytes).ok_or_else(unreadable)?;
-                if table.hashes.len() == BLOCK_ROWS || table.bytes >= BLOCK_BYTES {
+                if table.hashes.len() == BLOCK_ROWS || table.bytes >= table.bytes_max {
                     emit(number as usize, table.take()?)?;
                 }
             }

@@ -200,7 +200,7 @@ impl Blocks {
     }
 
     pub(super) fn damaged(&self) -> Error {
-        self.file.file.disk.damaged()
+        self.file.file.mark_damaged(self.file.file.disk.damaged())
     }
 
     /// Where in the buffer the next read goes, for so many bytes at least if the file has them.

@@ -23,6 +23,11 @@ pub trait SnapshotMemory: fmt::Debug + Send + Sync {
     /// # Errors
     /// `RESOURCE_EXHAUSTED` if it does not, naming the operator.
     fn check(&self) -> Result<()>;
+
+    /// Bytes that can be added before [`SnapshotMemory::check`] fails.
+    fn available(&self) -> u64 {
+        u64::MAX
+    }
 }
 
 /// Shared by an operator's tables and their snapshots.
