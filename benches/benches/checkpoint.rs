@@ -116,7 +116,7 @@ impl Subtask {
         let prefix = shared_path(&id, "state");
         let written = write_increment(frozen.tables, &self.runs, &store, &prefix, &|| true).unwrap();
         let write = started.elapsed();
-        let Increment { runs, written } = written;
+        let Increment { runs, written, .. } = written;
         self.runs = runs;
         let kept = self.runs.files();
         let shared = LocalDirectory::new(self.directory.join(SHARED_DIRECTORY));

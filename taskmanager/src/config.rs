@@ -42,8 +42,8 @@ pub struct Config {
     /// How many subtasks of one operator chain may run here side by side; each slot has a compute thread.
     pub slots: u32,
     /// What state and channels may hold. State beyond it goes to the disk; a subtask that needs more all the same fails with an
-    /// error that names the operator. Snapshots may use what of it is left while they are written; one that needs more is
-    /// declined, and the job goes on.
+    /// error that names the operator. Snapshots may use the rest of it while they are written, and 64 MiB in any case; one that needs
+    /// more is declined, and the job keeps running.
     pub memory_budget: ByteSize,
     /// How long running subtasks may take to stop when the process is asked to end.
     pub stop_timeout: TimeSpan,

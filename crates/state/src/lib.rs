@@ -8,6 +8,7 @@
 //! Invariant: a snapshot's synchronous part copies handles, never rows; whatever is named by a manifest is on disk,
 //! checksummed, and was written once.
 
+pub mod footprint;
 mod format;
 mod snapshot;
 pub mod spill;

@@ -253,7 +253,8 @@ fn whoever_takes_rows_in_as_they_come_holds_one_block_of_them_at_most() {
     let subtasks = write(&store, &sample(100_000), 1);
     let memory = Arc::new(Most::default());
     let state = StateReader::open(&store, &subtasks, KeyRange::FULL, &(Arc::clone(&memory) as Memory)).unwrap();
-    let blocks: Vec<u64> = state.map(|state| state.unwrap().rows.get_array_memory_size() as u64).collect();
+    let blocks: Vec<u64> =
+        state.map(|state| weir_state::footprint::batch_bytes([&state.unwrap().rows]) as u64).collect();
     assert_eq!(blocks.len(), 4);
     assert_eq!(memory.most.load(Ordering::Relaxed), *blocks.iter().max().unwrap());
     assert_eq!(memory.held.load(Ordering::Relaxed), 0);

@@ -35,6 +35,9 @@ const SAMPLE_BYTES: usize = 8 * 1024;
 /// use shrinks to six eighths, and compressing it takes longer than writing the rest to any disk.
 const PAYS: (usize, usize) = (5, 8);
 
+/// The internal memory of the compressor: 64 KiB each of input and output, and its hash table.
+const COMPRESSOR_BYTES: usize = 152 << 10;
+
 /// Makes blocks; keeps its memory from one to the next.
 pub(crate) struct BlockEncoder {
     metadata: FlatBufferBuilder<'static>,
@@ -83,9 +86,10 @@ impl BlockEncoder {
         (&self.head, &self.body[..self.end])
     }
 
-    /// Bytes held.
-    pub(crate) fn bytes(&self) -> usize {
-        self.head.capacity() + self.body.capacity() + self.compressor.get_ref().capacity()
+    /// The bytes held once a block of `block_bytes` has been encoded; an estimate if it is the largest so far.
+    pub(crate) fn bytes_for(&self, block_bytes: usize) -> usize {
+        let body = self.body.capacity().max(block_bytes);
+        self.head.capacity() + body + self.compressor.get_ref().capacity() + COMPRESSOR_BYTES
     }
 
     /// Adds a column; behind a nested one come its parts.

@@ -20,6 +20,7 @@ use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, StateBlock, StateFile};
 use weir_types::{Code, Error, Result};
 
+use crate::footprint::Footprint;
 use crate::format::columns::{self, Role};
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, corrupt};
 use crate::format::reader::FileReader;
@@ -58,6 +59,8 @@ pub struct TableReader {
     picked: Picked,
     /// … and then the rest of these.
     group: Option<Group>,
+    /// The bytes held just before the last batch was gathered, with the blocks that were released then.
+    gather_bytes: usize,
 }
 
 impl TableReader {
@@ -103,6 +106,7 @@ impl TableReader {
             spent: Vec::new(),
             picked: Picked::default(),
             group: None,
+            gather_bytes: 0,
         }))
     }
 
@@ -133,6 +137,7 @@ impl TableReader {
     pub fn seek(&mut self, hash: u64) {
         self.cursors.append(&mut self.spent);
         (self.picked, self.group) = (Picked::default(), None);
+        self.gather_bytes = 0;
         for cursor in &mut self.cursors {
             cursor.block = cursor.file.blocks().partition_point(|block| block.hashes.end() < hash);
             (cursor.range, cursor.loaded) = (KeyRange::new(hash, hash).unwrap_or(cursor.range), None);
@@ -153,23 +158,46 @@ impl TableReader {
         Arc::clone(&self.schema)
     }
 
-    /// Bytes that are held: some blocks, and what tells the rows of one hash apart.
+    /// The bytes that reading takes at present: up to two blocks of each file, and the identities of the rows of one hash.
     pub fn bytes(&self) -> usize {
-        let loaded = self.cursors.iter().filter_map(|cursor| cursor.loaded.as_ref());
-        let loaded =
-            loaded.map(|loaded| loaded.batch.get_array_memory_size() + loaded.identities.get().map_or(0, Rows::size));
-        let picked = self.picked.sources.iter().map(|source| source.batch.get_array_memory_size());
-        loaded.chain(picked).sum::<usize>() + self.group.as_ref().map_or(0, |group| group.bytes)
+        self.held_bytes().max(self.gather_bytes)
+    }
+
+    fn held_bytes(&self) -> usize {
+        let mut blocks = Footprint::default();
+        let mut others = self.group.as_ref().map_or(0, Group::bytes);
+        for loaded in self.cursors.iter().filter_map(|cursor| cursor.loaded.as_ref()) {
+            blocks.add_batch(&loaded.batch);
+            others += loaded.identities.get().map_or(0, Rows::size);
+        }
+        self.picked.sources.iter().for_each(|source| source.add_to(&mut blocks));
+        others += self.picked.blocks.iter().map(|rows| rows.capacity() * size_of::<(usize, usize)>()).sum::<usize>();
+        blocks.bytes() + others
     }
 
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
-        if let Some(batch) = self.picked.gather()? {
-            return Ok(Some(batch));
+        loop {
+            if let Some(batch) = self.picked.gather()? {
+                return Ok(Some(batch));
+            }
+            self.picked = Picked::default();
+            self.gather_bytes = 0;
+            if self.group.is_none() && self.lowest().is_none() {
+                return Ok(None);
+            }
+            if let Some(block) = self.pick()? {
+                return Ok(Some(block));
+            }
+            self.gather_bytes = self.held_bytes();
         }
+    }
+
+    /// Picks the next rows, which may be none if newer files replace all that were read. Returns a block instead if it needs no merging.
+    fn pick(&mut self) -> Result<Option<RecordBatch>> {
         for loaded in self.cursors.iter_mut().filter_map(|cursor| cursor.loaded.as_mut()) {
             loaded.slot = None;
         }
-        let mut picked = Picked::default();
+        let mut picked = Picked { sources_max: self.cursors.len() + 2, ..Picked::default() };
         while !picked.is_full() {
             if let Some(group) = self.group.take() {
                 self.group = self.take_group(group, &mut picked)?;
@@ -201,7 +229,7 @@ impl TableReader {
             }
         }
         self.picked = picked;
-        self.picked.gather()
+        Ok(None)
     }
 
     /// The lowest hash that is left, and the lowest of the other files, which is the same if two have it; none: no other
@@ -221,7 +249,7 @@ impl TableReader {
 
     /// Takes the next rows of a hash that several files have, and answers what is left of them when there is a whole block.
     fn take_group(&mut self, mut group: Group, picked: &mut Picked) -> Result<Option<Group>> {
-        let Group { hash, holders, place, part, seen, own, is_erased, bytes } = &mut group;
+        let Group { hash, holders, place, part, seen, own, is_erased, identity_bytes: bytes } = &mut group;
         let hash = *hash;
         while let Some(&holder) = holders.get(*place) {
             let cursor = &mut self.cursors[holder];
@@ -258,7 +286,7 @@ impl TableReader {
                         }
                         if older_follow {
                             own.push(identity.as_ref().into());
-                            *bytes += size_of::<Box<[u8]>>() + identity.as_ref().len();
+                            *bytes += identity.as_ref().len();
                         }
                     }
                 } else if !cursor.deletes {
@@ -288,8 +316,14 @@ struct Group {
     own: Vec<Box<[u8]>>,
     /// Newer files have something to say about all rows.
     is_erased: bool,
-    /// What both take.
-    bytes: usize,
+    /// The total length of the identities in `seen` and `own`.
+    identity_bytes: usize,
+}
+
+impl Group {
+    fn bytes(&self) -> usize {
+        self.identity_bytes + self.seen.allocation_size() + self.own.capacity() * size_of::<Box<[u8]>>()
+    }
 }
 
 impl Iterator for TableReader {
@@ -494,6 +528,8 @@ impl Loaded {
 #[derive(Default)]
 struct Picked {
     sources: Vec<Source>,
+    /// Picking ends with so many sources. Where most rows are replaced, filling a block would keep any number of them in memory.
+    sources_max: usize,
     /// By block, of which the last one grows: the source of each row, and its place there.
     blocks: VecDeque<Vec<(usize, usize)>>,
     /// What the last block takes.
@@ -524,9 +560,9 @@ impl Picked {
         self.bytes >= BLOCK_BYTES || self.blocks.back().is_some_and(|block| block.len() == BLOCK_ROWS)
     }
 
-    /// Whether there is a whole block.
+    /// Whether there is a whole block, or no further source may be added.
     fn is_full(&self) -> bool {
-        self.blocks.len() > 1 || self.is_last_full()
+        self.blocks.len() > 1 || self.is_last_full() || self.sources.len() >= self.sources_max
     }
 
     /// The next block; none if there is none left.
@@ -556,6 +592,16 @@ impl Source {
         let fixed = batch.columns().iter().map(fixed).sum();
         let long = batch.columns().iter().filter_map(|column| bytes_of(column).ok()).collect();
         Self { batch, fixed, long }
+    }
+
+    fn add_to(&self, footprint: &mut Footprint) {
+        footprint.add_batch(&self.batch);
+        // Nested columns are measured by an encoded copy.
+        for values in &self.long {
+            if let BytesArray::LargeBinary(values) = values {
+                footprint.add_array(values);
+            }
+        }
     }
 
     fn row_bytes(&self, row: usize) -> usize {

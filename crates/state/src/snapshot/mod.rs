@@ -1,6 +1,7 @@
 //! From frozen tables to the files of a snapshot, and from those back to the state of operators, at any parallelism.
 
 pub(crate) mod budget;
+mod compaction;
 pub mod copies;
 pub(crate) mod gather;
 pub(crate) mod horizon;

@@ -10,6 +10,8 @@
 //! All tables are read side by side, a stretch of hashes at a time. So keys are whole long before the state is, and can be worked
 //! on, or spilled.
 
+use std::sync::Arc;
+
 use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use arrow::datatypes::UInt64Type;
@@ -17,6 +19,7 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
+use crate::footprint::batch_bytes;
 use crate::format::schema::GROUPS;
 use crate::snapshot::copies::LocalCopies;
 use crate::snapshot::horizon::Horizon;
@@ -36,7 +39,8 @@ pub struct RestoredRows {
     pub rows: RecordBatch,
     /// With these, all rows up to this hash have come, and no other; none: that is not so, or not known.
     pub completes: Option<u64>,
-    _held: Option<Held>,
+    /// Counts the batch that `rows` is a slice of, until its last slice is dropped.
+    _held: Option<Arc<Held>>,
 }
 
 impl RestoredRows {
@@ -72,7 +76,6 @@ pub struct StateReader {
     tables: Vec<Table>,
     /// The last hash of the stretch that is being read, and the table whose turn it is.
     stretch: Option<(u64, usize)>,
-    memory: Memory,
     /// What the tables' readers hold.
     held: Held,
 }
@@ -81,30 +84,41 @@ struct Table {
     name: String,
     reader: TableReader,
     /// What is left of the batch that was read last.
-    rows: Option<RecordBatch>,
+    rows: Option<Slice>,
+    memory: Memory,
+}
+
+/// Rows of a batch, which is counted once for all of its slices.
+struct Slice {
+    rows: RecordBatch,
+    held: Arc<Held>,
 }
 
 impl Table {
     /// The next rows, which stay here.
     fn peek(&mut self) -> Result<Option<&RecordBatch>> {
         if self.rows.is_none() {
-            self.rows = self.reader.next().transpose()?;
+            self.rows = self.reader.next().transpose()?.map(|rows| {
+                let held = Arc::new(Held::new(&self.memory, batch_bytes([&rows])));
+                Slice { rows, held }
+            });
         }
-        Ok(self.rows.as_ref())
+        Ok(self.rows.as_ref().map(|slice| &slice.rows))
     }
 
     /// Whether rows up to a hash may be left; nothing is read.
     fn may_have(&self, last: u64) -> bool {
-        let next = self.rows.as_ref().and_then(|rows| hashes(rows).first().copied());
+        let next = self.rows.as_ref().and_then(|slice| hashes(&slice.rows).first().copied());
         next.or_else(|| self.reader.least_hash()).is_some_and(|next| next <= last)
     }
 
     /// Some of the rows up to a hash, if any are left.
-    fn take_until(&mut self, last: u64) -> Result<Option<RecordBatch>> {
-        let Some(rows) = self.peek()?.cloned() else { return Ok(None) };
+    fn take_until(&mut self, last: u64) -> Result<Option<Slice>> {
+        self.peek()?;
+        let Some(Slice { rows, held }) = self.rows.take() else { return Ok(None) };
         let (some, all) = (hashes(&rows).partition_point(|hash| *hash <= last), rows.num_rows());
-        self.rows = (some < all).then(|| rows.slice(some, all - some));
-        Ok((some > 0).then(|| rows.slice(0, some)))
+        self.rows = (some < all).then(|| Slice { rows: rows.slice(some, all - some), held: Arc::clone(&held) });
+        Ok((some > 0).then(|| Slice { rows: rows.slice(0, some), held }))
     }
 }
 
@@ -125,10 +139,11 @@ impl StateReader {
         let mut tables = Vec::new();
         for name in names {
             let reader = TableReader::open(directory, subtasks, name, range)?;
-            tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None }));
+            let memory = Memory::clone(memory);
+            tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None, memory }));
         }
         let (horizon, held) = (Horizon::restored(subtasks, range), Held::new(memory, 0));
-        Ok(Self { horizon, tables, stretch: None, memory: Memory::clone(memory), held })
+        Ok(Self { horizon, tables, stretch: None, held })
     }
 
     /// Reads the rows of one hash from now on, whatever was read before.
@@ -156,14 +171,12 @@ impl StateReader {
             };
             let rows = self.tables[turn].take_until(last)?;
             self.stretch = Some((last, turn + usize::from(rows.is_none())));
-            let left = |table: &Table| table.rows.as_ref().map_or(0, RecordBatch::get_array_memory_size);
-            self.held.count(self.tables.iter().map(|table| table.reader.bytes() + left(table)).sum());
-            if let Some(rows) = rows {
-                let held = Some(Held::new(&self.memory, rows.get_array_memory_size()));
+            self.held.count(self.tables.iter().map(|table| table.reader.bytes()).sum());
+            if let Some(Slice { rows, held }) = rows {
                 let completes =
                     Some(last).filter(|last| !self.tables[turn..].iter().any(|table| table.may_have(*last)));
                 let (horizon, table) = (self.horizon.clone(), self.tables[turn].name.clone());
-                return Ok(Some(RestoredRows { horizon, table, rows, completes, _held: held }));
+                return Ok(Some(RestoredRows { horizon, table, rows, completes, _held: Some(held) }));
             }
         }
     }

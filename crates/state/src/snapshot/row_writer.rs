@@ -41,6 +41,7 @@ pub(crate) fn write_rows(
         writer: TableWriter::create(store, path, table, fields)?,
         columns: columns.iter().map(|(_, gather)| Column { gather, values: Gathered::default() }).collect(),
         wanted,
+        memory,
         width,
         places: 0,
         sorting: held(),
@@ -61,6 +62,7 @@ struct Rows<'t> {
     writer: TableWriter,
     columns: Vec<Column<'t>>,
     wanted: &'t dyn Fn() -> bool,
+    memory: &'t Memory,
     /// What the columns hold for each row of a stretch.
     width: usize,
     /// The rows of the longest stretch so far.
@@ -71,6 +73,11 @@ struct Rows<'t> {
 }
 
 impl Takes for Rows<'_> {
+    fn allowance(&self) -> u64 {
+        // The other half is for the pages that the operator copies meanwhile, and for other jobs.
+        self.memory.available() / 2
+    }
+
     fn hold(&mut self, bytes: usize) -> Result<()> {
         self.sorting.set(bytes)
     }
@@ -87,18 +94,22 @@ impl Takes for Rows<'_> {
         // A part that is longer than a block becomes several of about equal length.
         let bytes: usize = self.lengths(part).sum();
         let most = bytes.div_ceil(bytes.div_ceil(BLOCK_BYTES).max(1));
-        // As encoded, and as what is compressed becomes.
-        self.block.set(2 * most + self.writer.encoder().bytes())?;
         let mut start = 0;
         while start < part.order.len() {
             check_wanted(self.wanted)?;
             let mut bytes = 0;
             let fits = |length: &usize| {
-                bytes += length;
-                bytes - length < most
+                let has_room = bytes < most;
+                if has_room {
+                    bytes += length;
+                }
+                has_room
             };
             let rows = self.lengths(part).skip(start).take_while(fits).count();
+            // The last row may be longer than any block.
+            self.block.set(self.writer.encoder().bytes_for(bytes))?;
             self.write(part, start..start + rows)?;
+            self.block.count(self.writer.encoder().bytes_for(0));
             start += rows;
         }
         Ok(())

@@ -16,30 +16,30 @@
 //!
 //! So a change is written at most `2 + log n` times, that is four times for up to 256 checkpoints that change as much as the
 //! table holds. What a checkpoint does not need any more stays on storage until those that do are retired.
+//!
+//! A failed merge does not fail its checkpoint. If memory or disk space was short, the runs stay as they are and the next checkpoint
+//! tries again. Once [`UNMERGED_MAX`] runs of level 0 have piled up, and after any other error, which suggests that a run cannot be
+//! read, the table is written whole.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use arrow::datatypes::Field;
-use weir_types::Result;
-use weir_types::key_range::KeyRange;
-use weir_types::snapshot::{OperatorSnapshot, SHARED_PREFIX, StateFile};
+use weir_types::snapshot::{SHARED_PREFIX, StateFile};
+use weir_types::{Code, Error, Result};
 
-use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, EXTENSION, check_wanted, delete_files};
-use crate::format::writer::TableWriter;
-use crate::snapshot::merge::{Source, TableReader};
+use crate::format::file::{EXTENSION, check_wanted, delete_files};
+use crate::snapshot::compaction::Compaction;
 use crate::snapshot::row_writer::write_rows;
 use crate::snapshot::sort::{Stretch, survey};
 use crate::snapshot::store::SnapshotStore;
-use crate::spill::{Destination, FrozenSpill};
+use crate::spill::{Destination, FrozenSpill, write_spilled};
 use crate::tables::frozen::{FrozenTable, Gather, Show, TableChanges};
-use crate::tables::memory::{Held, Memory};
-use crate::tables::values::arrow_error;
+use crate::tables::memory::Memory;
 
 /// Runs of one level that are merged. The more, the less is written again and the more is read at a restore.
 pub const FAN_OUT: usize = 16;
+/// The most runs of level 0 that a table has while its merges fail.
+pub const UNMERGED_MAX: usize = 2 * FAN_OUT;
 /// The level of a run that is no result of merging: the table as it once was.
 const WHOLE: u32 = u32::MAX;
 
@@ -52,16 +52,16 @@ type Tables = BTreeMap<String, Vec<Run>>;
 
 /// What has changed between two checkpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Run {
+pub(super) struct Run {
     /// How often it was merged; never higher than an older one's.
-    level: u32,
+    pub(super) level: u32,
     /// Tombstones; rows of the same run come after them.
-    gone: Option<StateFile>,
-    rows: Option<StateFile>,
+    pub(super) gone: Option<StateFile>,
+    pub(super) rows: Option<StateFile>,
 }
 
 impl Run {
-    fn files(&self) -> impl Iterator<Item = &StateFile> {
+    pub(super) fn files(&self) -> impl Iterator<Item = &StateFile> {
         self.gone.iter().chain(&self.rows)
     }
 
@@ -93,6 +93,8 @@ pub struct Increment {
     pub runs: Runs,
     /// The files among them that were written for it.
     pub written: Vec<StateFile>,
+    /// The errors of the merges that failed. The checkpoint is complete without them.
+    pub merge_failures: Vec<Error>,
 }
 
 impl AsRef<[StateFile]> for Increment {
@@ -108,8 +110,7 @@ impl AsRef<[StateFile]> for Increment {
 /// runs. On return all of it is durable. After an error no file of this call is left. `wanted` is asked before every block.
 ///
 /// # Errors
-/// `ALREADY_EXISTS` if the prefix was used before, `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`; of the base's files those of
-/// [`TableReader::open`].
+/// `ALREADY_EXISTS` if the prefix was used before, `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`.
 pub fn write_increment(
     tables: Vec<FrozenTable>,
     base: &Runs,
@@ -117,7 +118,7 @@ pub fn write_increment(
     prefix: &str,
     wanted: &dyn Fn() -> bool,
 ) -> Result<Increment> {
-    Writer { store, prefix, wanted, written: Vec::new() }.increment(|writer| writer.write(tables, base))
+    Writer::new(store, prefix, wanted).increment(|writer| writer.write(tables, base))
 }
 
 /// The same for tables that are spilled.
@@ -131,7 +132,7 @@ pub fn write_spilled_increment(
     prefix: &str,
     wanted: &dyn Fn() -> bool,
 ) -> Result<Increment> {
-    Writer { store, prefix, wanted, written: Vec::new() }.increment(|writer| {
+    Writer::new(store, prefix, wanted).increment(|writer| {
         let mut all = BTreeMap::new();
         for spilled in spilled {
             all.append(&mut writer.write_spilled(spilled, base)?);
@@ -145,9 +146,21 @@ struct Writer<'a> {
     prefix: &'a str,
     wanted: &'a dyn Fn() -> bool,
     written: Vec<StateFile>,
+    merge_failures: Vec<Error>,
 }
 
-impl Writer<'_> {
+/// How a table is written after its runs were merged, or could not be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Plan {
+    AddRun,
+    WriteWhole,
+}
+
+impl<'a> Writer<'a> {
+    fn new(store: &'a dyn SnapshotStore, prefix: &'a str, wanted: &'a dyn Fn() -> bool) -> Self {
+        Self { store, prefix, wanted, written: Vec::new(), merge_failures: Vec::new() }
+    }
+
     /// What `write` writes, durable; or nothing.
     fn increment(mut self, write: impl FnOnce(&mut Self) -> Result<Tables>) -> Result<Increment> {
         if !self.prefix.starts_with(SHARED_PREFIX) {
@@ -161,7 +174,7 @@ impl Writer<'_> {
             Ok(Runs(all))
         });
         match written {
-            Ok(runs) => Ok(Increment { runs, written: self.written }),
+            Ok(runs) => Ok(Increment { runs, written: self.written, merge_failures: self.merge_failures }),
             Err(error) => {
                 // Should this fail too, they are swept with the snapshot.
                 let _swept_later = delete_files(self.store, &self.written);
@@ -184,12 +197,15 @@ impl Writer<'_> {
     /// Whether they are written whole was decided when they were frozen.
     fn write_spilled(&mut self, spilled: &FrozenSpill, base: &Runs) -> Result<Tables> {
         let mut all = Tables::new();
+        let before_merges = self.written.len();
         for name in spilled.table_names() {
             let mut runs = base.0.get(name).filter(|_| spilled.knows_changes()).cloned().unwrap_or_default();
-            self.merge_due(&mut runs, name, spilled.memory())?;
+            if self.merge_due(&mut runs, name, spilled.memory())? == Plan::WriteWhole {
+                return self.rewrite_spilled(spilled, before_merges);
+            }
             all.insert(name.to_owned(), runs);
         }
-        let (first, Self { store, prefix, wanted, written }) = (self.written.len(), self);
+        let (first, Self { store, prefix, wanted, written, .. }) = (self.written.len(), self);
         let has_rows = |name: &str| all.get(name).is_some_and(|runs| !runs.is_empty());
         spilled.write_changes(&has_rows, &mut Destination { store: *store, prefix, wanted: *wanted, written })?;
         for (name, runs) in &mut all {
@@ -201,14 +217,25 @@ impl Writer<'_> {
         Ok(all)
     }
 
+    /// Writes all tables of `spilled` whole, as they can only be read together. The files from index `obsolete` of `written` on are
+    /// merged runs of these tables, and are deleted.
+    fn rewrite_spilled(&mut self, spilled: &FrozenSpill, obsolete: usize) -> Result<Tables> {
+        self.written[obsolete..].iter().try_for_each(|file| self.store.delete(&file.path))?;
+        self.written.truncate(obsolete);
+        let files = write_spilled(std::slice::from_ref(spilled), self.store, self.prefix, self.wanted)?;
+        self.written.extend_from_slice(&files);
+        let whole = |file: StateFile| (file.table.clone(), vec![Run { level: WHOLE, gone: None, rows: Some(file) }]);
+        Ok(files.into_iter().map(whole).collect())
+    }
+
     fn write_table(&mut self, mut table: FrozenTable, before: Vec<Run>) -> Result<Vec<Run>> {
         let mut runs = living(before, table.live_from);
         if let Some(TableChanges { live, rows, gone }) = table.changes.take().filter(|_| !runs.is_empty()) {
             let changed = survey(&rows);
             let gone = gone.map(|gone| (survey(&gone.rows), gone));
             let added = changed.rows + gone.as_ref().map_or(0, |(all, _)| all.rows);
-            if runs.iter().map(Run::len).sum::<u64>() + (added as u64) < live.saturating_mul(2) {
-                self.merge_due(&mut runs, &table.name, &table.memory)?;
+            let is_compact = runs.iter().map(Run::len).sum::<u64>() + (added as u64) < live.saturating_mul(2);
+            if is_compact && self.merge_due(&mut runs, &table.name, &table.memory)? == Plan::AddRun {
                 let gone = match gone {
                     None => None,
                     Some((all, gone)) => {
@@ -256,73 +283,27 @@ impl Writer<'_> {
         file
     }
 
-    /// Makes one run of those that are due.
-    fn merge_due(&mut self, runs: &mut Vec<Run>, table: &str, memory: &Memory) -> Result<()> {
-        let Some((first, level)) = due(runs) else { return Ok(()) };
-        let merged: Vec<Run> = runs.drain(first..).collect();
-        let files: Vec<StateFile> = merged.iter().flat_map(Run::files).cloned().collect();
-        // Older runs may have what the tombstones are for, so these are kept: as rows of a table of keys.
-        let gone = files.iter().filter(|file| file.deletes).map(|file| StateFile { deletes: false, ..file.clone() });
-        let gone = self.merge(gone.collect(), ".merged-gone", table, memory)?.map(|file| self.tombstones(file));
-        let rows = self.merge(files, ".merged", table, memory)?;
-        runs.extend(Some(Run { level, gone, rows }).filter(|run| !run.is_empty()));
-        Ok(())
-    }
-
-    /// Writes the merged view of these files.
-    fn merge(&mut self, files: Vec<StateFile>, kind: &str, table: &str, memory: &Memory) -> Result<Option<StateFile>> {
-        let part = OperatorSnapshot { files, ..OperatorSnapshot::default() };
-        let Some(mut reader) = TableReader::open(self.store, &[part], table, KeyRange::FULL)? else { return Ok(None) };
-        let fields = reader.schema().fields().iter().map(|field| field.as_ref().clone()).collect();
-        let mut next = reader.next();
-        if next.is_none() {
-            return Ok(None);
+    /// Merges the runs that are due into one. If that fails, `runs` is unchanged; only cancellation is an error.
+    fn merge_due(&mut self, runs: &mut Vec<Run>, table: &str, memory: &Memory) -> Result<Plan> {
+        let Some((first, level)) = due(runs) else { return Ok(Plan::AddRun) };
+        let compaction = Compaction { store: self.store, prefix: self.prefix, table, memory, wanted: self.wanted };
+        match compaction.run(&runs[first..], level) {
+            Ok(merged) => {
+                self.written.extend(merged.files().cloned());
+                runs.truncate(first);
+                if !merged.is_empty() {
+                    runs.push(merged);
+                }
+                Ok(Plan::AddRun)
+            }
+            Err(error) if error.code == Code::Cancelled => Err(error),
+            Err(error) => {
+                let unmerged = runs.iter().filter(|run| run.level == 0).count();
+                let can_wait = error.code == Code::ResourceExhausted && unmerged < UNMERGED_MAX;
+                self.merge_failures.push(error);
+                Ok(if can_wait { Plan::AddRun } else { Plan::WriteWhole })
+            }
         }
-        let mut writer = TableWriter::create(self.store, self.path(kind, table), table, fields)?;
-        let mut block = Block::default();
-        let mut held = Held::new(memory, 0);
-        while let Some(batch) = next.take().or_else(|| reader.next()) {
-            check_wanted(self.wanted)?;
-            let batch = batch?;
-            // Blocks that were read, and those that become one: before, joined, and as bytes.
-            let joined = block.batches.iter().chain([&batch]).map(RecordBatch::get_array_memory_size).sum::<usize>();
-            held.set(reader.bytes() + 3 * joined)?;
-            block.add(batch, &mut writer)?;
-        }
-        block.write(&mut writer)?;
-        let file = writer.finish()?;
-        self.written.push(file.clone());
-        Ok(Some(file))
-    }
-}
-
-/// Batches that become one block.
-#[derive(Default)]
-struct Block {
-    batches: Vec<RecordBatch>,
-    rows: usize,
-    bytes: usize,
-}
-
-impl Block {
-    fn add(&mut self, batch: RecordBatch, writer: &mut TableWriter) -> Result<()> {
-        let source = Source::new(batch);
-        let (rows, bytes) = (source.batch.num_rows(), source.bytes());
-        if self.rows + rows > BLOCK_ROWS || self.bytes + bytes > BLOCK_BYTES {
-            self.write(writer)?;
-        }
-        self.rows += rows;
-        self.bytes += bytes;
-        self.batches.push(source.batch);
-        Ok(())
-    }
-
-    fn write(&mut self, writer: &mut TableWriter) -> Result<()> {
-        let Some(first) = self.batches.first() else { return Ok(()) };
-        let whole = concat_batches(&Arc::clone(&first.schema()), &self.batches);
-        let whole = whole.map_err(|error| arrow_error("state cannot be merged", &error))?;
-        *self = Self::default();
-        writer.write(whole.columns())
     }
 }
 

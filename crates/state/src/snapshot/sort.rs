@@ -80,6 +80,11 @@ pub(crate) struct Part<'a> {
 
 /// Who is given rows in the order of their hashes. What is answered with an error ends it.
 pub(crate) trait Takes {
+    /// The bytes that a stretch should stay within. With less memory, the table is listed more often.
+    fn allowance(&self) -> u64 {
+        u64::MAX
+    }
+
     /// So many bytes are held for sorting from now on.
     fn hold(&mut self, bytes: usize) -> Result<()>;
 
@@ -100,7 +105,8 @@ pub(crate) fn survey(list: List<'_>) -> Stretch {
 /// Hands out all rows in the order of their hashes, a block at most at a time. `all` is what [`survey`] said, `width` what
 /// whoever is given a stretch holds for each of its rows.
 pub(crate) fn sort(list: List<'_>, (all, width): (Stretch, usize), takes: &mut dyn Takes) -> Result<()> {
-    let stretch_rows = (STRETCH_BYTES / (ROW_BYTES + width)).max(all.rows / STRETCHES_MAX);
+    let stretch_bytes = takes.allowance().min(STRETCH_BYTES as u64) as usize;
+    let stretch_rows = (stretch_bytes / (ROW_BYTES + width)).max(all.rows / STRETCHES_MAX);
     let (rows, places, hashes) = (Vec::new(), Vec::new(), Vec::new());
     Sorting { list, takes, stretch_rows, rows, places, hashes, sorter: Sorter::default() }
         .stretch(all, (all.rows / BUCKET_ROWS).max(1).ilog2().clamp(BUCKETS_BITS.0, BUCKETS_BITS.1))

@@ -6,6 +6,7 @@ use arrow::array::{Array, ArrayData, ArrayRef, BooleanArray, RecordBatch, UInt32
 use arrow::compute::{concat_batches, filter_record_batch, interleave, nullif, take};
 use arrow::datatypes::DataType;
 use arrow_schema::{ArrowError, SchemaRef};
+use weir_state::footprint::batch_bytes;
 use weir_types::graph::LookupJoinSpec;
 use weir_types::{Code, Error, Result};
 
@@ -24,6 +25,8 @@ pub struct Index {
     primary_key: Vec<usize>,
     /// Rows, with the number of each chunk's first.
     chunks: Vec<(u32, RecordBatch)>,
+    /// The memory that the chunks keep alive.
+    chunk_bytes: usize,
     finder: Finder,
     /// The row before each one under the same key.
     before: Vec<u32>,
@@ -76,6 +79,7 @@ impl Index {
             keys,
             primary_key: spec.primary_key.clone(),
             chunks: Vec::new(),
+            chunk_bytes: 0,
             before: Vec::new(),
             bytes: Vec::new(),
             widest: 0,
@@ -114,7 +118,9 @@ impl Index {
             }
         }
         self.chunks.push((first, rows));
-        self.merge()
+        self.merge()?;
+        self.chunk_bytes = batch_bytes(self.chunks.iter().map(|(_, rows)| rows));
+        Ok(())
     }
 
     /// Joins chunks so that there are few, and leaves out rows that are mostly replaced.
@@ -179,11 +185,7 @@ impl Index {
     /// Bytes held.
     pub fn bytes(&self) -> u64 {
         let latest = self.replaced.as_ref().map_or(0, |replaced| replaced.latest.bytes() + replaced.dead.len());
-        (self.chunk_bytes() + self.finder.bytes() + latest + self.before.len() * 8) as u64
-    }
-
-    fn chunk_bytes(&self) -> usize {
-        self.chunks.iter().map(|(_, rows)| rows.get_array_memory_size()).sum()
+        (self.chunk_bytes + self.finder.bytes() + latest + self.before.len() * 8) as u64
     }
 
     /// Bytes of a row, about. Where no row is wide, none is looked at.
