@@ -124,7 +124,7 @@ impl Subtask {
         tokio::select! {
             biased;
             control = self.control.recv() => Ok(Wake::Control(control)),
-            () = self.snapshots.ended(), if !self.snapshots.is_empty() => Ok(Wake::SnapshotEnded),
+            ended = self.snapshots.ended(), if !self.snapshots.is_empty() => ended.map(|()| Wake::SnapshotEnded),
             ready = chain => ready.map(|()| Wake::Room),
             () = timer => Ok(Wake::Timer),
             wake = input, if listening => wake,
@@ -404,7 +404,7 @@ impl Subtask {
                     }
                     Some(_) => {}
                 },
-                () = snapshots.ended(), if !snapshots.is_empty() => {}
+                _state_is_not_needed = snapshots.ended(), if !snapshots.is_empty() => {}
                 result = &mut finish, if transactions.is_none() => transactions = Some(result?),
             }
         }

@@ -7,9 +7,12 @@
 //!
 //! Savepoints, and the checkpoints of a job that wants them so, are written whole, into their own directories. Files of
 //! incremental checkpoints lie in the job's shared directory: later checkpoints refer to them as well.
+//!
+//! A snapshot that fails leaves the subtask running, with one exception: if spilled state cannot be read, no later snapshot could succeed,
+//! so the subtask fails and the job is restored from its last snapshot.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{AbortHandle, Abortable, select_all, try_join_all};
@@ -17,7 +20,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
-use weir_state::spill::write_spilled;
+use weir_state::spill::{FrozenSpill, write_spilled};
 use weir_state::store::SnapshotStore;
 use weir_state::{
     Budgeted, Increment, LocalCopies, Runs, Since, delete_files, open_store, write_increment, write_spilled_increment,
@@ -61,6 +64,20 @@ pub(super) struct Snapshots {
     lineage: Lineage,
     running: FuturesUnordered<Ending>,
     aborts: Vec<Writing>,
+    damage: SpillDamage,
+}
+
+/// The first error with which a snapshot failed to read spilled state. The files thread sets it.
+#[derive(Clone, Default)]
+struct SpillDamage(Arc<OnceLock<Error>>);
+
+impl SpillDamage {
+    /// Records `error` of writing `spilled`, if reading the spill files caused it.
+    fn note(&self, spilled: &[FrozenSpill], error: &Error) {
+        if spilled.iter().any(FrozenSpill::is_damaged) {
+            self.0.get_or_init(|| error.clone());
+        }
+    }
 }
 
 /// An asynchronous part that is under way.
@@ -82,7 +99,9 @@ impl Snapshots {
     ) -> Self {
         let (lineage, running, aborts) = (Lineage::default(), FuturesUnordered::new(), Vec::new());
         let copies = LocalCopies::none();
-        Self { subtask, files, grants, copies, roots: Arc::default(), events, incremental, lineage, running, aborts }
+        let roots = Arc::default();
+        let damage = SpillDamage::default();
+        Self { subtask, files, grants, copies, roots, events, incremental, lineage, running, aborts, damage }
     }
 
     /// The files of checkpoints are kept on this machine as well.
@@ -111,13 +130,17 @@ impl Snapshots {
     }
 
     /// Waits until one has ended; to be called only if there is one. Cancel safe.
-    pub(super) async fn ended(&mut self) {
+    ///
+    /// # Errors
+    /// `IO` if spilled state is damaged; the subtask has to fail.
+    pub(super) async fn ended(&mut self) -> Result<()> {
         if let Some(Ended { barrier, written }) = self.running.next().await {
             self.aborts.retain(|running| running.barrier != barrier);
             if let Some((snapshot, runs)) = written {
                 self.lineage.written(&snapshot, runs);
             }
         }
+        self.damage.0.get().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Begins the asynchronous part, which does not end before all that is `open` is settled.
@@ -150,7 +173,13 @@ impl Snapshots {
         let draft = Draft::new(self.files.clone(), barrier, copies, Arc::clone(&self.roots), writer);
         let incremental = self.incremental && barrier.kind == SnapshotKind::Checkpoint;
         let base = incremental.then(|| self.lineage.base());
-        let part = Part { subtask: self.subtask.clone(), barrier: barrier.clone(), timings, base };
+        let part = Part {
+            subtask: self.subtask.clone(),
+            barrier: barrier.clone(),
+            timings,
+            base,
+            damage: self.damage.clone(),
+        };
         let events = self.events.clone();
         let id = barrier.id;
         let (abort, registration) = AbortHandle::new_pair();
@@ -223,6 +252,7 @@ struct Part {
     timings: SnapshotTimings,
     /// What an incremental checkpoint adds to.
     base: Option<ChainRuns>,
+    damage: SpillDamage,
 }
 
 impl Part {
@@ -286,10 +316,13 @@ impl Part {
         // An operator's tables are all in memory, or all on the disk.
         let Frozen { tables, spilled } = state;
         let prefix = state_file_prefix(&self.subtask, place);
+        let damage = self.damage.clone();
         let Some(base) = &self.base else {
             let files = draft.write(move |store, wanted| match spilled.as_slice() {
                 [] => write_tables_while(tables, store, &prefix, wanted),
-                spilled => write_spilled(spilled, store, &prefix, wanted),
+                spilled => {
+                    write_spilled(spilled, store, &prefix, wanted).inspect_err(|error| damage.note(spilled, error))
+                }
             });
             return Ok((files.await?, Runs::default()));
         };
@@ -299,10 +332,15 @@ impl Part {
             let base = base.get(place).unwrap_or(&nothing);
             match spilled.as_slice() {
                 [] => write_increment(tables, base, store, &prefix, wanted),
-                spilled => write_spilled_increment(spilled, base, store, &prefix, wanted),
+                spilled => write_spilled_increment(spilled, base, store, &prefix, wanted)
+                    .inspect_err(|error| damage.note(spilled, error)),
             }
         });
-        let Increment { runs, .. } = increment.await?;
+        let Increment { runs, merge_failures, .. } = increment.await?;
+        for error in merge_failures {
+            warn!(subtask = %self.subtask, snapshot = %self.barrier.snapshot, %error, "checkpoint files were not merged");
+            metrics::counter!("weir_taskmanager_checkpoint_merges_failed_total").increment(1);
+        }
         Ok((runs.files(), runs))
     }
 }

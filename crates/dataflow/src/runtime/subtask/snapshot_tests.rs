@@ -78,7 +78,7 @@ fn give_up(how: impl FnOnce(Snapshots)) {
 fn an_aborted_snapshot_does_not_bring_its_directory_back() {
     give_up(|mut snapshots| {
         snapshots.abort(BarrierId(1));
-        snapshots.ended().now_or_never().unwrap();
+        snapshots.ended().now_or_never().unwrap().unwrap();
         assert!(snapshots.is_empty());
     });
 }
@@ -126,14 +126,14 @@ async fn an_acknowledged_snapshot_keeps_its_files_and_a_declined_one_has_none() 
     let mut snapshots = Snapshots::new(subtask(), Handle::current(), SnapshotGrants::unlimited(), events, false);
     let one = || frozen(vec![FrozenTable::of_rows("first", row)]);
     snapshots.start(&aligned(&path), vec![one()], Vec::new(), Duration::ZERO);
-    snapshots.ended().await;
+    snapshots.ended().await.unwrap();
     let Some(SubtaskEvent::SnapshotAcked(ack)) = reports.recv().await else { panic!("it was not acknowledged") };
     let name = &ack.operators[0].files[0].path;
     assert!(path.join(name).exists());
 
     // The names are taken: the second refuses, and what the first wrote stays.
     snapshots.start(&aligned(&path), vec![one()], Vec::new(), Duration::ZERO);
-    snapshots.ended().await;
+    snapshots.ended().await.unwrap();
     let Some(SubtaskEvent::SnapshotDeclined(declined)) = reports.recv().await else { panic!("it was not declined") };
     assert_eq!(declined.error.code, Code::AlreadyExists);
     drop(snapshots);
@@ -163,7 +163,7 @@ fn a_writer_waits_for_a_grant_and_an_abort_deletes_what_it_has_written() {
     let error = Error::new(Code::QuotaExceeded, "no more");
     grants.end(&subtask().job, Attempt(1), barrier.id, &barrier.snapshot, Some(error));
     snapshots.abort(barrier.id);
-    snapshots.ended().now_or_never().unwrap();
+    snapshots.ended().now_or_never().unwrap().unwrap();
     // Waits for what the files thread has begun.
     drop(files);
     let stopped = grants.messages(false);
@@ -186,7 +186,7 @@ async fn checkpoint(
     let since = snapshots.since(&barrier);
     let table = FrozenTable::of_keys("t", &Arc::new(vec![keys(since, &uncounted())]));
     snapshots.start(&AlignedBarrier::at_source(barrier), vec![frozen(vec![table])], Vec::new(), Duration::ZERO);
-    snapshots.ended().await;
+    snapshots.ended().await.unwrap();
     (since, reports.recv().await.unwrap())
 }
 
@@ -281,7 +281,7 @@ impl Crowded {
 
     /// Waits for the end, and checks that the snapshot was declined for want of memory and that nothing of it is left.
     fn declined(mut self) {
-        self.files.block_on(self.snapshots.ended());
+        self.files.block_on(self.snapshots.ended()).unwrap();
         let Ok(SubtaskEvent::SnapshotDeclined(declined)) = self.reports.try_recv() else {
             panic!("it was not declined")
         };
