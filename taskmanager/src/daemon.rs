@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use weir_connectors::Connectors;
 use weir_dataflow::ConnectorFactory;
@@ -20,9 +20,10 @@ use crate::attempt::Host;
 use crate::config::{Args, Config, PROGRAM};
 use crate::exchange::DataPlane;
 use crate::results::WithResults;
-use crate::slots::{FILES_NICENESS, Slots};
+use crate::slots::Slots;
 use crate::tasks::Tasks;
 use crate::telemetry::Telemetry;
+use crate::writers::SnapshotWriters;
 
 /// What everybody can do to a TaskManager without certificates.
 const UNSECURED: &str = "put rows into its jobs";
@@ -44,14 +45,6 @@ pub struct Listeners {
     pub exchange: Listener,
     /// For health and metrics.
     pub http: Listener,
-}
-
-/// Threads that wait for disks.
-pub struct Disks {
-    /// Writes the files of snapshots.
-    pub files: Handle,
-    /// Writes and reads state that memory has no room for.
-    pub spill: Handle,
 }
 
 /// Runs the process until it is asked to end.
@@ -79,17 +72,15 @@ pub fn start(args: &Args) -> Result<()> {
         config.id = Some(id.clone());
     }
     weir_service::runtime::allow_many_files();
-    let (files, spill) = (files_runtime()?, weir_service::runtime::build("spill", 1)?);
-    let disks = Disks { files: files.handle().clone(), spill: spill.handle().clone() };
+    let spill = weir_service::runtime::build("spill", 1)?;
     let result = control.block_on(async {
         let exchange = Listener::bind("exchange.address", &config.exchange.address, secured.as_ref()).await?;
         let http = Listener::bind("http.address", &config.http.address, secured.as_ref()).await?;
         args.service.announce(&[("exchange", &exchange), ("http", &http)])?;
         let listeners = Listeners { exchange, http };
-        run(listeners, config, Arc::new(Connectors), disks, shutdown).await
+        run(listeners, config, Arc::new(Connectors), spill.handle().clone(), shutdown).await
     });
     // What still reads or writes a file is of no use any more: nobody waits for it.
-    files.shutdown_background();
     spill.shutdown_background();
     control.shutdown_background();
     result
@@ -109,20 +100,8 @@ fn find_own_address(config: &mut Config) -> bool {
     own.is_some()
 }
 
-/// The thread for snapshot files: one that schedules, one that writes. Where cores are short, jobs go first: a snapshot
-/// may take longer, but it does not halve what a job gets done meanwhile.
-fn files_runtime() -> Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .max_blocking_threads(1)
-        .thread_name("files")
-        .on_thread_start(|| weir_service::runtime::yield_cores(FILES_NICENESS))
-        .enable_all()
-        .build()
-        .map_err(|error| Error::io("could not start the files runtime", &error))
-}
-
-/// Registers with the JobManager and runs what it deploys, until `shutdown` is requested.
+/// Registers with the JobManager and runs what it deploys, until `shutdown` is requested. The blocking threads of `spill` write and
+/// read state that memory has no room for.
 ///
 /// # Errors
 /// If threads cannot be started, or a listener fails.
@@ -130,7 +109,7 @@ pub async fn run(
     listeners: Listeners,
     config: Config,
     connectors: Arc<dyn ConnectorFactory>,
-    Disks { files, spill }: Disks,
+    spill: Handle,
     shutdown: Shutdown,
 ) -> Result<()> {
     let id = match &config.id {
@@ -179,7 +158,7 @@ pub async fn run(
         memory,
         connectors,
         io,
-        files,
+        writers: SnapshotWriters::new(config.slots)?,
         grants: grants.clone(),
         copies,
         channel_bytes: config.exchange.channel_bytes.as_usize(),

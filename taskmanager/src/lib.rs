@@ -19,7 +19,7 @@ mod telemetry;
 
 pub use config::{Args, Config, ExchangeConfig, HttpConfig, JobManagerConfig, PROGRAM};
 pub use daemon::{Listeners, run, start};
-use execution::{attempt, loads, slots, tasks};
+use execution::{attempt, loads, slots, tasks, writers};
 
 #[cfg(test)]
 mod tests;

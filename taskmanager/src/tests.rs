@@ -32,7 +32,7 @@ use weir_types::{Code, Error, Result};
 use jobmanager::{FakeJobManager, Session};
 
 use crate::config::Config;
-use crate::daemon::{Disks, Listeners, run};
+use crate::daemon::{Listeners, run};
 
 struct Node {
     name: &'static str,
@@ -53,9 +53,9 @@ impl Node {
         config.jobmanager.retry_delay = TimeSpan::ms(1);
         // The test may have to wait for its turn: nobody gives up a session that it has not answered yet, nor subtasks that end.
         (config.jobmanager.connect_timeout, config.stop_timeout) = (TimeSpan::secs(3600), TimeSpan::secs(3600));
-        let (shutdown, files) = (Shutdown::new(), tokio::runtime::Handle::current());
+        let shutdown = Shutdown::new();
         let ended =
-            tokio::spawn(run(listeners, config, connectors, Disks { spill: files.clone(), files }, shutdown.clone()));
+            tokio::spawn(run(listeners, config, connectors, tokio::runtime::Handle::current(), shutdown.clone()));
         Self { name, shutdown, ended }
     }
 

@@ -25,6 +25,7 @@ use weir_types::{Error, Result};
 use crate::exchange::{self, DataPlane};
 use crate::slots::Slots;
 use crate::tasks::SubtaskKey;
+use crate::writers::SnapshotWriters;
 
 /// Control messages that may wait for a subtask.
 const CONTROLS_MAX: usize = 64;
@@ -57,7 +58,7 @@ pub(crate) struct Host {
     /// Where connectors do network and file work.
     pub(crate) io: tokio::runtime::Handle,
     /// Where snapshot files are written.
-    pub(crate) files: tokio::runtime::Handle,
+    pub(crate) writers: SnapshotWriters,
     /// What snapshots may write.
     pub(crate) grants: Arc<SnapshotGrants>,
     /// Files of checkpoints that are kept here.
@@ -116,9 +117,10 @@ impl Host {
             Ok((plan, inputs, outputs, cancelled))
         });
         let wired: Vec<_> = wired.collect::<Result<_>>()?;
+        let files = self.writers.of_job(&deployment.placements, &self.id);
         let mut launched = BTreeMap::new();
         for (plan, inputs, outputs, cancelled) in wired {
-            launched.insert(plan.id.clone(), self.start(plan, inputs, outputs, cancelled)?);
+            launched.insert(plan.id.clone(), self.start(plan, inputs, outputs, files.clone(), cancelled)?);
         }
         Ok(launched)
     }
@@ -128,6 +130,7 @@ impl Host {
         plan: SubtaskPlan,
         inputs: Vec<(ChannelId, ChannelReceiver)>,
         outputs: Vec<(ChannelId, ChannelSender)>,
+        files: tokio::runtime::Handle,
         cancelled: CancellationToken,
     ) -> Result<Launched> {
         let (control, inbox) = mpsc::channel(CONTROLS_MAX);
@@ -145,7 +148,7 @@ impl Host {
             control: inbox,
             reports: self.reports.clone(),
             io: self.io.clone(),
-            files: self.files.clone(),
+            files,
             grants: self.grants.clone(),
             copies: self.copies.clone(),
             metrics: metrics.clone(),

@@ -4,3 +4,4 @@ pub(crate) mod attempt;
 pub(crate) mod loads;
 pub(crate) mod slots;
 pub(crate) mod tasks;
+pub(crate) mod writers;

@@ -55,6 +55,8 @@ struct Running {
     cancelled: CancellationToken,
     /// Of the snapshot in flight.
     loads: Option<Loads>,
+    /// The thread that writes its snapshot files.
+    files: tokio::runtime::Handle,
 }
 
 /// One subtask.
@@ -262,7 +264,8 @@ impl Tasks {
             }
         }
         if !subtasks.is_empty() {
-            self.attempts.insert(job.clone(), Running { attempt, subtasks, cancelled, loads: None });
+            let files = self.host.writers.of_job(&deployment.placements, &self.host.id).clone();
+            self.attempts.insert(job.clone(), Running { attempt, subtasks, cancelled, loads: None, files });
         }
         messages
     }
@@ -409,7 +412,9 @@ impl Tasks {
         }
         if self.host.copies.is_on() {
             let (copies, job, completed) = (self.host.copies.clone(), job.clone(), failure.is_none());
-            self.host.files.spawn_blocking(move || copies.ended(&job, barrier, completed));
+            // On the job's own thread, so that it follows the writing of the files that it deletes.
+            let files = self.attempts.get(&job).map_or(self.host.writers.spare(), |running| &running.files);
+            files.spawn_blocking(move || copies.ended(&job, barrier, completed));
         }
         if let Some(running) = self.attempts.get_mut(&job).filter(|running| running.attempt == attempt) {
             let loads = running.loads.take_if(|loads| loads.barrier == barrier);
@@ -575,7 +580,7 @@ impl Tasks {
         let copies = &self.host.copies;
         if copies.note_running(|job| self.attempts.keys().any(|running| running.as_str() == job)) {
             let copies = copies.clone();
-            self.host.files.spawn_blocking(move || copies.remove_idle());
+            self.host.writers.spare().spawn_blocking(move || copies.remove_idle());
         }
     }
 
