@@ -10,6 +10,7 @@ use weir_types::ids::{ChainId, SnapshotId, SubtaskIndex};
 use weir_types::snapshot::{SnapshotState, SnapshotTimings};
 use weir_types::time::Millis;
 
+use super::delay::Topology;
 use super::timeline::Timeline;
 use super::{JOBMANAGER, Subject};
 use crate::cluster::metadata::now;
@@ -42,6 +43,7 @@ pub(super) fn diagnose(subject: &Subject, timeline: &Timeline) -> Diagnosis {
     };
     let mut hints = Vec::new();
     if let Some(entry) = entry {
+        hints.extend(barrier_delays(subject, entry, timeline, &names));
         hints.extend(slowest_part(entry, &names));
         hints.extend(entry.failure.iter().filter_map(|failure| failure.hint.clone()));
     }
@@ -172,11 +174,81 @@ fn slowest_part(entry: &SnapshotEntry, names: &Names<'_>) -> Option<String> {
     (us >= SLOW_US).then(|| format!("the longest part was the {part} of subtask {who}, {} ms: {why}", us / 1_000))
 }
 
+/// Names the subtasks that held the barrier when the snapshot failed, or hold it now, and the one that delayed it longest.
+fn barrier_delays(subject: &Subject, entry: &SnapshotEntry, timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
+    let Some(record) = &subject.record else { return Vec::new() };
+    if entry.ended_at.unwrap_or_else(now).since(entry.triggered_at) < SLOW_US / 1_000 {
+        return Vec::new();
+    }
+    let topology = Topology::of(&record.graph);
+    let passed = barrier_timings(entry, timeline);
+    let mut waiting = missing(subject, timeline);
+    waiting.retain(|subtask| !passed.contains_key(subtask));
+    // A subtask on a TaskManager that did not answer may have sent the barrier on.
+    let has_answered = |&(chain, index): &SubtaskKey| {
+        let placement = record.placements.iter().find(|place| place.chain == chain && place.index == index);
+        placement.is_some_and(|place| timeline.iter().any(|(node, _)| node == place.task_manager.as_str()))
+    };
+    let reason = |subtask| delay_reason(subtask, &topology, timeline, names);
+    let holders = topology.holders(&waiting).filter(has_answered).take(ALIKE_MAX);
+    let mut hints: Vec<String> = holders
+        .map(|subtask| format!("subtask {} held up the barrier: {}", names.subtask(subtask), reason(subtask)))
+        .collect();
+    if let Some((subtask, us)) = topology.longest_delay(&passed).filter(|(_, us)| *us >= SLOW_US) {
+        let name = names.subtask(subtask);
+        hints.push(format!("subtask {name} delayed the barrier by {} ms: {}", us / 1_000, reason(subtask)));
+    }
+    hints
+}
+
+/// The timings of the subtasks that sent the barrier on. The catalogue has them only for a completed snapshot.
+fn barrier_timings(entry: &SnapshotEntry, timeline: &Timeline) -> BTreeMap<SubtaskKey, SnapshotTimings> {
+    let logged = timeline.iter().filter_map(|(_, event)| {
+        let timings = SnapshotTimings {
+            start_delay_us: number(event, "start_delay_us")?,
+            alignment_us: number(event, "alignment_us")?,
+            sync_us: number(event, "sync_us")?,
+            async_us: 0,
+        };
+        Some((subtask_of(event)?, timings))
+    });
+    logged.chain(entry.shares.iter().map(|share| ((share.chain, share.index), share.timings))).collect()
+}
+
+/// Describes why the barrier waited at a subtask, and follows back pressure to its origin.
+fn delay_reason(subtask: SubtaskKey, topology: &Topology, timeline: &Timeline, names: &Names<'_>) -> String {
+    let queue = if topology.is_source(subtask.0) { "that the source had read" } else { "queued at its inputs" };
+    let reason = format!("the barrier waited behind rows {queue}");
+    let percents = |name: &'static str| {
+        timeline.iter().filter_map(move |(_, event)| Some((subtask_of(event)?, number(event, name)?)))
+    };
+    if !percents("backpressured_percent").any(|(of, percent)| of == subtask && percent >= BACKPRESSURED) {
+        return reason;
+    }
+    let downstream = topology.downstream(subtask.0);
+    let busy = percents("busy_percent").filter(|(of, percent)| downstream.contains(&of.0) && *percent >= BUSY);
+    match busy.max_by_key(|(_, percent)| *percent) {
+        Some((origin, _)) => format!("{reason}, under back pressure from subtask {}", names.subtask(origin)),
+        None if downstream.is_empty() => {
+            format!("{reason}, while the subtask waited for its sink or for spilled state")
+        }
+        None => format!("{reason}, under back pressure"),
+    }
+}
+
+fn number(event: &LogEvent, field: &str) -> Option<u64> {
+    event.field(field)?.parse().ok()
+}
+
+/// The subtasks that had not acknowledged when the snapshot failed, or have not yet.
+fn missing(subject: &Subject, timeline: &Timeline) -> BTreeSet<SubtaskKey> {
+    let left = timeline.iter().filter(|(_, event)| event.message == "had not acknowledged");
+    left.filter_map(|(_, event)| subtask_of(event)).chain(subject.missing.iter().copied()).collect()
+}
+
 /// Where those stood who had not acknowledged, or have not yet.
 fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
-    let left = timeline.iter().filter(|(_, event)| event.message == "had not acknowledged");
-    let mut missing: BTreeSet<SubtaskKey> = left.filter_map(|(_, event)| subtask_of(event)).collect();
-    missing.extend(&subject.missing);
+    let missing = missing(subject, timeline);
     let mut last: BTreeMap<SubtaskKey, String> = BTreeMap::new();
     for (_, event) in timeline {
         let Some(subtask) = subtask_of(event) else { continue };
@@ -209,7 +281,7 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
 fn loads(timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
     let mut hints = Vec::new();
     for (_, event) in timeline {
-        let percent = |name| event.field(name).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
+        let percent = |name| number(event, name).unwrap_or(0);
         let Some(subtask) = subtask_of(event) else { continue };
         let (backpressured, busy) = (percent("backpressured_percent"), percent("busy_percent"));
         let who = || names.subtask(subtask);

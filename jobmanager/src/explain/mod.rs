@@ -3,6 +3,7 @@
 //! The leader says what it knows ([`Subject`]) and goes on; asking the nodes and putting it all together happens beside
 //! its loop. A node that does not answer in time is named, and the rest is shown without it.
 
+mod delay;
 mod diagnosis;
 mod timeline;
 

@@ -115,6 +115,22 @@ async fn a_savepoint_that_timed_out_names_who_had_not_acknowledged_and_who_does_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_subtask_that_delayed_a_barrier_is_named_rather_than_those_that_waited_for_it() {
+    let cluster = Cluster::start(2, 1);
+    let job = running_job(&cluster).await;
+    cluster.freeze("tm-2");
+    let mut savepoint = cluster.weir_in_background(&["savepoint", &job]);
+    let snapshot = usage::listed_as(&cluster, "IN_PROGRESS").await;
+    // This is the delay to be explained.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    cluster.thaw("tm-2");
+    assert!(savepoint.wait().expect("a child").success());
+    let explained = usage::explained(&cluster, snapshot["id"].as_str().expect("an id"), &[]);
+    let hint = explained["hints"][0].as_str().expect("a hint");
+    assert!(hint.starts_with("subtask 0/") && hint.contains(" on tm-2 delayed the barrier by "), "{explained:#}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_savepoint_is_still_explained_and_an_unknown_one_is_not_found() {
     let cluster = Cluster::start(1, 2);
     let job = running_job(&cluster).await;
