@@ -61,7 +61,11 @@ pub(crate) fn span(from_ms: u64, to_ms: u64) -> String {
     if from_ms == 0 || to_ms == 0 {
         return "-".to_owned();
     }
-    let ms = to_ms.saturating_sub(from_ms);
+    duration(to_ms.saturating_sub(from_ms))
+}
+
+/// A duration in ms: `1.250 s`, `2 min 5 s`.
+pub(crate) fn duration(ms: u64) -> String {
     if ms < 60_000 {
         format!("{}.{:03} s", ms / 1000, ms % 1000)
     } else {

@@ -242,6 +242,8 @@ impl LeadershipLoop {
         // They are for whoever leads now to count.
         metrics::gauge!("weir_task_managers").set(0.0);
         metrics::gauge!("weir_jobs_live").set(0.0);
+        metrics::gauge!("weir_jobs_unhealthy").set(0.0);
+        weir_service::metrics::set_transient_gauges(Vec::new());
         // A leader that is deposed hears of that from its log first.
         if led.is_err() && tokio::time::timeout(DEPOSED_TIMEOUT, deposed(&mut status, term)).await.is_err() {
             return led;

@@ -75,6 +75,7 @@ async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit
         let count = states.entry(job.state().as_str_name()).or_insert(json!(0));
         *count = json!(count.as_u64().unwrap_or(0) + 1);
     }
+    let is_unhealthy = |job: &&pb::JobSummary| job.checkpoints.as_ref().is_some_and(|health| health.cause.is_some());
     let slots: u32 = status.task_managers.iter().map(|task_manager| task_manager.slots).sum();
     let free: u32 = status.task_managers.iter().map(|task_manager| task_manager.slots_free).sum();
     Ok(axum::Json(json!({
@@ -85,6 +86,7 @@ async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit
         "slots": slots,
         "slots_free": free,
         "jobs": states,
+        "jobs_unhealthy": jobs.iter().filter(is_unhealthy).count(),
         "security_warning": (!status.security_warning.is_empty()).then_some(status.security_warning),
     })))
 }

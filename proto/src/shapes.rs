@@ -14,6 +14,16 @@ pub fn job(job: &pb::JobSummary) -> Value {
         "ended_at_ms": job.ended_at_ms, "owner": job.owner, "namespace": job.namespace,
         "restored_from": job.restored_from, "parallelism_wanted": job.parallelism_wanted,
         "parallelism_min": job.parallelism_min, "waiting_for": job.waiting_for, "failure": error(job.failure.as_ref()),
+        "healthy": job.checkpoints.as_ref().map(|health| health.cause.is_none()),
+        "checkpoint_health": job.checkpoints.as_ref().map(checkpoint_health),
+    })
+}
+
+fn checkpoint_health(health: &pb::CheckpointHealth) -> Value {
+    json!({
+        "status": health.status().as_str_name(), "cause": error(health.cause.as_ref()),
+        "consecutive_failures": health.consecutive_failures, "last_completed": health.last_completed,
+        "last_completed_age_ms": health.last_completed_age_ms,
     })
 }
 

@@ -29,10 +29,47 @@ fn parallelism(job: &pb::JobSummary) -> String {
     }
 }
 
-/// The state, with what a job waits for that does not run.
+/// The state, with what a job waits for that does not run, and why it is unhealthy.
 fn standing(job: &pb::JobSummary) -> String {
-    let state = job_state(job);
-    job.waiting_for.first().map_or_else(|| state.to_owned(), |reason| format!("{state}, waits for {reason}"))
+    let mut text = job_state(job).to_owned();
+    if let Some(reason) = job.waiting_for.first() {
+        text += &format!(", waits for {reason}");
+    }
+    if let Some(health) = &job.checkpoints
+        && let Some(cause) = &health.cause
+    {
+        let status = health.status().as_str_name().to_lowercase();
+        text += &format!(", unhealthy: checkpoints {status} ({}), {}", cause.code, last_good_checkpoint(health));
+    }
+    text
+}
+
+fn last_good_checkpoint(health: &pb::CheckpointHealth) -> String {
+    match health.last_completed_age_ms {
+        Some(age_ms) => format!("last good one {} ago", time::duration(age_ms)),
+        None => "no good one yet".to_owned(),
+    }
+}
+
+/// Describes why a job is unhealthy; empty if it is healthy.
+fn health_text(job: &pb::JobDetail) -> String {
+    let Some(health) = job.summary.as_ref().and_then(|summary| summary.checkpoints.as_ref()) else {
+        return String::new();
+    };
+    let Some(cause) = &health.cause else { return String::new() };
+    let mut text = match health.consecutive_failures {
+        0 => "\nUnhealthy: the next checkpoint is overdue\n".to_owned(),
+        1 => "\nUnhealthy: the last checkpoint failed, and the next one is overdue\n".to_owned(),
+        failures => format!("\nUnhealthy: the last {failures} checkpoints failed\n"),
+    };
+    text += &match health.last_completed.as_ref().zip(health.last_completed_age_ms) {
+        Some((snapshot, age_ms)) => format!("Last good checkpoint: {snapshot}, {} ago\n", time::duration(age_ms)),
+        None => "Last good checkpoint: none\n".to_owned(),
+    };
+    text += &format!("Cause: {}: {}\n", cause.code, cause.message);
+    text.extend(cause.detail.iter().map(|detail| format!("Detail: {detail}\n")));
+    text.extend(cause.hint.iter().map(|hint| format!("Hint: {hint}\n")));
+    text
 }
 
 /// Jobs for people.
@@ -170,6 +207,7 @@ fn splits_text(chains: &[pb::Chain]) -> String {
 /// A job with all its parts, for people.
 pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     let mut text = jobs_table(job.summary.as_slice());
+    text += &health_text(job);
     text += &failures_text(job);
     text += &warnings_text(&job.chains);
     if let Some(pb::Fallback { at_ms, attempt, to, passed_over }) = &job.fallback {
@@ -284,6 +322,34 @@ mod tests {
             "\nWarning of subtask 0: UNAVAILABLE: table t cannot fetch t-0\nDetail: no route\n"
         );
         assert_eq!(shown("CANCELLED"), "");
+    }
+
+    #[test]
+    fn an_unhealthy_job_is_shown_with_the_cause_and_the_age_of_its_last_good_checkpoint() {
+        let cause = Error::unavailable("no room").with_hint("Make room.");
+        let health = pb::CheckpointHealth {
+            status: pb::checkpoint_health::Status::Failing.into(),
+            cause: Some((&cause).into()),
+            consecutive_failures: 4,
+            last_completed: Some("chk-a-7".to_owned()),
+            last_completed_age_ms: Some(125_000),
+        };
+        let job = |health| pb::JobSummary {
+            state: pb::JobState::Running.into(),
+            checkpoints: Some(health),
+            ..pb::JobSummary::default()
+        };
+        assert_eq!(standing(&job(pb::CheckpointHealth::default())), "RUNNING");
+        let job = job(health);
+        assert_eq!(
+            standing(&job),
+            "RUNNING, unhealthy: checkpoints failing (UNAVAILABLE), last good one 2 min 5 s ago"
+        );
+        assert_eq!(
+            health_text(&pb::JobDetail { summary: Some(job), ..pb::JobDetail::default() }),
+            "\nUnhealthy: the last 4 checkpoints failed\nLast good checkpoint: chk-a-7, 2 min 5 s ago\n\
+             Cause: UNAVAILABLE: no room\nHint: Make room.\n"
+        );
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! the process: `metrics` is made that way.
 
 use std::fmt::Write as _;
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use weir_types::{Error, Result};
@@ -17,6 +17,37 @@ const SECONDS_BUCKETS: [f64; 13] = [0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 static RECORDER: OnceLock<std::result::Result<PrometheusHandle, String>> = OnceLock::new();
+
+static TRANSIENT: Mutex<Vec<TransientGauge>> = Mutex::new(Vec::new());
+
+/// A gauge of something that ends, such as a job. The `metrics` crate would keep its series as long as the process lives.
+#[derive(Clone, Debug)]
+pub struct TransientGauge {
+    /// The name of the metric.
+    pub name: &'static str,
+    /// Names and values of its labels. The values are ids or codes, which need no escaping.
+    pub labels: Vec<(&'static str, String)>,
+    /// Its value.
+    pub value: f64,
+}
+
+/// Replaces all transient gauges of the process.
+pub fn set_transient_gauges(mut gauges: Vec<TransientGauge>) {
+    gauges.sort_by_key(|gauge| gauge.name);
+    *TRANSIENT.lock().unwrap_or_else(PoisonError::into_inner) = gauges;
+}
+
+fn render_transient(text: &mut String) {
+    let gauges = TRANSIENT.lock().unwrap_or_else(PoisonError::into_inner);
+    for series in gauges.chunk_by(|left, right| left.name == right.name) {
+        let _infallible = writeln!(text, "# TYPE {} gauge", series[0].name);
+        for TransientGauge { name, labels, value } in series {
+            let labels: Vec<_> = labels.iter().map(|(label, value)| format!("{label}=\"{value}\"")).collect();
+            let _infallible = writeln!(text, "{name}{{{}}} {value}", labels.join(","));
+        }
+        text.push('\n');
+    }
+}
 
 /// Everything recorded in this process.
 #[derive(Clone, Debug)]
@@ -43,6 +74,7 @@ impl Metrics {
     /// The text that a scrape gets.
     pub fn render(&self) -> String {
         let mut text = self.0.render();
+        render_transient(&mut text);
         if let Some(usage) = ProcessUsage::read(std::process::id()) {
             let ProcessUsage { resident_bytes, peak_resident_bytes, cpu_seconds } = usage;
             for (name, kind, value) in [
@@ -107,6 +139,21 @@ mod tests {
         assert!(text.contains("weir_test_rows_total{job=\"a\"} 3\n"), "{text}");
         assert!(text.contains("weir_test_fsync_seconds_bucket{le=\"0.003\"} 1\n"), "{text}");
         assert!(text.contains("# TYPE process_resident_memory_bytes gauge\n"), "{text}");
+    }
+
+    #[test]
+    fn transient_gauges_are_rendered_until_they_are_replaced() {
+        let gauge = |name, job: &str| TransientGauge { name, labels: vec![("job_id", job.to_owned())], value: 1.5 };
+        let metrics = Metrics::install().unwrap();
+        set_transient_gauges(vec![
+            gauge("weir_test_age", "a"),
+            gauge("weir_test_other", "a"),
+            gauge("weir_test_age", "b"),
+        ]);
+        let family = "# TYPE weir_test_age gauge\nweir_test_age{job_id=\"a\"} 1.5\nweir_test_age{job_id=\"b\"} 1.5\n\n";
+        assert!(metrics.render().contains(family), "{}", metrics.render());
+        set_transient_gauges(Vec::new());
+        assert!(!metrics.render().contains("weir_test_age"));
     }
 
     #[test]

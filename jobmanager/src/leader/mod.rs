@@ -15,6 +15,7 @@ mod commits;
 mod confirmations;
 mod effects;
 mod explain;
+mod health;
 mod imports;
 mod jobs;
 mod policies;
@@ -144,6 +145,7 @@ impl Leader {
     /// If the log fails: somebody else has to lead, or nobody can.
     pub(crate) async fn lead(mut self, mut inbox: mpsc::Receiver<Event>, shutdown: Shutdown) -> Result<()> {
         tracing::info!(cluster = %self.cluster, term = %self.term, jobs = self.core.jobs().count(), "leading");
+        let mut health_due = self.clock.now();
         loop {
             self.commits.start(&self.node);
             let deadline = self.next_examination_deadline().into_iter().fold(self.core.next_deadline(), Ord::min);
@@ -169,6 +171,10 @@ impl Leader {
                 self.tell(leader::Event::Tick);
             }
             self.expire_examinations(self.clock.now());
+            if health_due <= self.clock.now() {
+                health_due = self.clock.now().plus(health::PUBLISH_INTERVAL_MS);
+                self.publish_health();
+            }
         }
         tracing::info!("no longer leading");
         Ok(())

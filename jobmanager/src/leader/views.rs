@@ -14,6 +14,7 @@ use weir_types::snapshot::SnapshotState;
 use weir_types::{Error, Result};
 
 use super::Leader;
+use super::health::health_view;
 
 /// Snapshots shown with a job.
 const RECENT_SNAPSHOTS: usize = 10;
@@ -75,8 +76,8 @@ impl Leader {
                 && (all || wanted(job.state))
                 && namespace.as_ref().is_none_or(|namespace| job.namespace == *namespace)
         };
-        let mut jobs: Vec<pb::JobSummary> =
-            self.state(|state| state.jobs.values().filter(|job| listed(job)).map(|job| self.listed(job)).collect());
+        let mut jobs: Vec<pb::JobSummary> = self
+            .state(|state| state.jobs.values().filter(|job| listed(job)).map(|job| self.listed(state, job)).collect());
         jobs.sort_by_key(|job| job.submitted_at_ms);
         pb::ListJobsReply { jobs }
     }
@@ -116,9 +117,13 @@ impl Leader {
         }
     }
 
-    /// A job with what it waits for.
-    fn listed(&self, record: &JobRecord) -> pb::JobSummary {
-        pb::JobSummary { waiting_for: self.waiting_for(record), ..Self::summary(record) }
+    /// A job with its health and with what it waits for.
+    fn listed(&self, state: &State, record: &JobRecord) -> pb::JobSummary {
+        pb::JobSummary {
+            waiting_for: self.waiting_for(record),
+            checkpoints: health_view(state, record),
+            ..Self::summary(record)
+        }
     }
 
     fn summary(record: &JobRecord) -> pb::JobSummary {
@@ -142,6 +147,7 @@ impl Leader {
             parallelism_wanted: record.parallelism_wanted.get(),
             parallelism_min: record.graph.options.parallelism_min.map_or(0, Parallelism::get),
             waiting_for: Vec::new(),
+            checkpoints: None,
         }
     }
 
@@ -159,7 +165,7 @@ impl Leader {
             };
             let recent = state.snapshots_of(job);
             Ok(pb::JobDetail {
-                summary: Some(self.listed(record)),
+                summary: Some(self.listed(state, record)),
                 rows_in: sum(|spec| matches!(spec, OperatorSpec::Source(_)), |subtask| subtask.rows_in),
                 rows_out: sum(|spec| matches!(spec, OperatorSpec::Sink(_)), |subtask| subtask.rows_out),
                 late_rows: sum(|_| true, |subtask| subtask.late_rows),

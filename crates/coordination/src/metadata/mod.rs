@@ -20,6 +20,7 @@ mod failures;
 mod finding;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod health;
 mod imports;
 mod output;
 mod policy;
@@ -53,6 +54,7 @@ pub use commits::CommitStatus;
 pub use declared::{Declare, Declared, DeclaredRecord};
 pub use deletion::{DeletedRecord, Deleter, Deletion};
 pub use failures::Failures;
+pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
 pub use output::Output;
 pub use policy::{PolicyRecord, Retention};

@@ -5,6 +5,7 @@ mod catalogue;
 mod claims;
 mod deleted_streams;
 mod explain;
+mod health;
 mod imports;
 mod incremental;
 mod inspect;

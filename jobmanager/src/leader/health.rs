@@ -1,0 +1,56 @@
+//! The health of jobs' checkpoints, as clients and metrics show it.
+
+use weir_coordination::metadata::{CheckpointHealth, CheckpointProblem, JobRecord, State};
+use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::client::v1::checkpoint_health::Status;
+use weir_service::metrics::{TransientGauge, set_transient_gauges};
+
+use super::Leader;
+use crate::cluster::metadata;
+
+/// How often the metrics of jobs are brought up to date, at most.
+pub(super) const PUBLISH_INTERVAL_MS: u64 = 1_000;
+
+/// The health of a job for clients; `None` if it has ended.
+pub(super) fn health_view(state: &State, job: &JobRecord) -> Option<pb::CheckpointHealth> {
+    let now = metadata::now();
+    let CheckpointHealth { last_completed, consecutive_failures, problem } = state.checkpoint_health(job, now)?;
+    let (status, cause) = match &problem {
+        None => (Status::Ok, None),
+        Some(CheckpointProblem::Failing(error)) => (Status::Failing, Some(error.into())),
+        Some(CheckpointProblem::Stalled(error)) => (Status::Stalled, Some(error.into())),
+    };
+    Some(pb::CheckpointHealth {
+        status: status.into(),
+        cause,
+        consecutive_failures,
+        last_completed: last_completed.as_ref().map(|(snapshot, _)| snapshot.to_string()),
+        last_completed_age_ms: last_completed.map(|(_, at)| now.since(at)),
+    })
+}
+
+impl Leader {
+    /// Replaces the metrics of single jobs, so that those of ended jobs disappear.
+    pub(super) fn publish_health(&self) {
+        let now = metadata::now();
+        let mut gauges = Vec::new();
+        let mut unhealthy = 0_u32;
+        self.state(|state| {
+            for job in self.core.jobs().filter_map(|(job, _)| state.jobs.get(job)) {
+                let Some(health) = state.checkpoint_health(job, now) else { continue };
+                let gauge = |name, value| TransientGauge { name, labels: vec![("job_id", job.id.to_string())], value };
+                let since = health.last_completed.map_or(job.submitted_at, |(_, at)| at);
+                gauges.push(gauge("weir_job_checkpoint_age_seconds", now.since(since) as f64 / 1e3));
+                gauges.push(gauge("weir_job_checkpoint_consecutive_failures", f64::from(health.consecutive_failures)));
+                if let Some(CheckpointProblem::Failing(cause) | CheckpointProblem::Stalled(cause)) = health.problem {
+                    let mut flag = gauge("weir_job_unhealthy", 1.0);
+                    flag.labels.push(("cause", cause.code.to_string()));
+                    gauges.push(flag);
+                    unhealthy += 1;
+                }
+            }
+        });
+        metrics::gauge!("weir_jobs_unhealthy").set(f64::from(unhealthy));
+        set_transient_gauges(gauges);
+    }
+}
