@@ -191,6 +191,25 @@ fn retractions_that_may_miss_their_rows_are_warned_of() {
 }
 
 #[test]
+fn changes_whose_rows_can_move_between_partitions_are_warned_of() {
+    for (key, statement, is_warned_of) in [
+        ("a", "SELECT * FROM p", true),
+        ("a", "INSERT INTO p SELECT a, b FROM c", true),
+        ("a", "INSERT INTO p VALUES (1, 2)", false),
+        ("a, b", "SELECT * FROM p", false),
+    ] {
+        let table = format!(
+            "CREATE TABLE p (a INT, b INT, PRIMARY KEY ({key}) NOT ENFORCED) PARTITIONED BY (b)
+             WITH ('connector' = 'filesystem', 'path' = '/p', 'format' = 'debezium-json');"
+        );
+        let warnings = asked(&format!("{CHANGES} {table} {statement}")).warnings;
+        let found =
+            warnings.iter().any(|warning| warning.contains("partition column b is not part of its PRIMARY KEY"));
+        assert_eq!(found, is_warned_of, "{statement}: {warnings:?}");
+    }
+}
+
+#[test]
 fn a_limit_in_the_order_of_event_time_has_final_rows_on_a_stream() {
     let updates = |options: &str| {
         let table = format!("CREATE TABLE t (a INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ({options});");

@@ -116,6 +116,8 @@ pub(super) struct Misfits {
     dialect: Option<Dialect>,
     /// Whether a column has received NULL in place of [`Dialect::placeholder`] in the current record.
     pub(super) found_placeholder: bool,
+    /// A warning about a value of the current record that fits its column only doubtfully.
+    pub(super) warning: Option<&'static str>,
 }
 
 /// The values that only the producers of one format write. They are tried after a value has failed to fit, so they cost other values nothing.
@@ -261,7 +263,8 @@ impl Decoder {
     ) -> Result<Self> {
         let ignores = ignore_option.map_or(Ok(false), |option| spec.boolean(option, false))?;
         let ignore_option = ignore_option.map(str::to_owned);
-        let misfits = Misfits { become_null: ignores, found: false, dialect: None, found_placeholder: false };
+        let misfits =
+            Misfits { become_null: ignores, found: false, dialect: None, found_placeholder: false, warning: None };
         let (envelope, columns): (Vec<_>, Vec<_>) =
             schema.fields().iter().cloned().partition(|field| is_envelope(field));
         let columns = Columns::new(&columns.into());
@@ -355,6 +358,9 @@ impl Decoder {
                     self.tally = Tally::default();
                     return Err(self.malformed(&flaw, record.as_ref(), &place(index)));
                 }
+            }
+            if let Some(message) = self.rows.misfits.warning.take() {
+                self.rows.warn_once(message);
             }
             while let Some(message) = self.rows.warnings.pop() {
                 self.tally.warnings.push(DecodeWarning { message, location: place(index) });

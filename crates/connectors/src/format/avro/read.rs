@@ -24,6 +24,13 @@ const SECONDS_A_DAY: i64 = 86_400;
 const ASSUMED_UNIT: &str = "a long without a logical type is read as microseconds or nanoseconds, because its column is a TIMESTAMP \
     with a precision above 3. If it counts milliseconds, declare TIMESTAMP(3)";
 
+const DOUBTFUL_UNIT: &str = "a number without a logical type gives an implausible date in the unit of its column, so it may count \
+    another unit. Declare the column as BIGINT, and convert it in the query";
+const ROUNDED_INTEGER: &str = "an integer was rounded, because its FLOAT or DOUBLE column cannot hold it exactly. Declare the column \
+    as BIGINT";
+const UNMATCHED_NAMES: &str = "columns are read as NULL, because the records have none of them, or spell them in another letter \
+    case. Declare the columns with the names of the fields, and check that the table has the right format";
+
 /// How the records of a schema are read.
 pub(super) struct Plan {
     schema: Schema,
@@ -42,6 +49,8 @@ struct Row {
     steps: Vec<Step>,
     /// The columns that no field fills.
     absent: Vec<Absent>,
+    /// Whether one of them has the name of a field in another letter case.
+    has_misspelt_column: bool,
 }
 
 /// What happens to one field of a record.
@@ -133,11 +142,14 @@ impl Plan {
 
     /// A warning about an assumption that this plan makes.
     pub(super) fn warning(&self) -> Option<&'static str> {
-        let assumes_unit = match &self.root {
-            Root::Record(row) => row.assumes_unit(),
-            Root::Union(rows) => rows.iter().flatten().any(Row::assumes_unit),
+        let rows: Vec<&Row> = match &self.root {
+            Root::Record(row) => vec![row],
+            Root::Union(rows) => rows.iter().flatten().collect(),
         };
-        assumes_unit.then_some(ASSUMED_UNIT)
+        if rows.iter().any(|row| row.has_misspelt_column) || rows.iter().all(|row| row.fills_no_column()) {
+            return Some(UNMATCHED_NAMES);
+        }
+        rows.iter().any(|row| row.assumes_unit()).then_some(ASSUMED_UNIT)
     }
 
     /// Skips the next record if it is the null of a union, which is a tombstone. Returns whether it was.
@@ -235,7 +247,17 @@ impl Row {
             };
             absent.push(Absent { place, default });
         }
-        Ok(Self { steps, absent })
+        let is_misspelt = |absent: &Absent| {
+            let column = columns.all[absent.place].name().to_lowercase();
+            names.iter().any(|name| name.to_lowercase() == column)
+        };
+        Ok(Self { has_misspelt_column: absent.iter().any(is_misspelt), steps, absent })
+    }
+
+    /// Whether the query reads several columns, and gets NULL in all of them. A single one may have been added to the schema later.
+    fn fills_no_column(&self) -> bool {
+        let is_filled = self.steps.iter().any(|step| step.target.is_some());
+        !is_filled && self.absent.len() > 1 && self.absent.iter().all(|absent| absent.default.is_none())
     }
 
     fn assumes_unit(&self) -> bool {
@@ -400,10 +422,15 @@ impl How {
                 let counted = value.checked_mul(*times).map(|value| value.div_euclid(*per));
                 counted.is_some_and(|value| column.push_integer(value))
             }
-            Self::PlainTime(_) => return push_plain_time(input.long()?, column),
+            Self::PlainTime(_) => return push_plain_time(input.long()?, column, misfits),
             Self::IntegerAsFloat => {
                 let value = input.long()?;
-                column.push_float(value as f64)
+                let float =
+                    if *column.data_type() == DataType::Float32 { f64::from(value as f32) } else { value as f64 };
+                if float as i128 != i128::from(value) {
+                    misfits.warning = Some(ROUNDED_INTEGER);
+                }
+                column.push_float(float)
             }
             Self::IntegerAsDecimal(power) => {
                 let value = input.long()?;
@@ -502,7 +529,7 @@ fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result
 
 /// Appends a date or timestamp whose unit the schema does not give. A number that is plausible only in another unit is rejected.
 /// It is never read as NULL, because all values of the column would be.
-fn push_plain_time(value: i64, column: &mut Column) -> Result<(), Flaw> {
+fn push_plain_time(value: i64, column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
     let mut buffer = [0_u8; 20];
     let mut unused = buffer.as_mut_slice();
     // The buffer holds any `i64`, so writing cannot fail.
@@ -510,6 +537,9 @@ fn push_plain_time(value: i64, column: &mut Column) -> Result<(), Flaw> {
     let unused = unused.len();
     let number = String::from_utf8_lossy(&buffer[..buffer.len() - unused]);
     if column.push_number(&number) {
+        if column.unit_warning().is_some() {
+            misfits.warning = Some(DOUBTFUL_UNIT);
+        }
         return Ok(());
     }
     Err(column.misfit(&number).of_table().with_hint(

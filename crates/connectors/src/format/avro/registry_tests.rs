@@ -284,3 +284,31 @@ async fn a_real_registry_keeps_the_schemas_of_a_table_that_grows() {
     let expected = "{\"id\":1,\"name\":\"n1\",\"more\":null}\n{\"id\":2,\"name\":\"n2\",\"more\":0.5}\n";
     assert_eq!(read(&mut new, &all).await.unwrap().0, expected);
 }
+
+#[tokio::test]
+async fn unmatched_names_rounded_integers_and_implausible_times_raise_warnings() {
+    let schema = r#"{"type":"record","name":"R","fields":[{"name":"n","type":"long"}]}"#;
+    let (url, _) = registry(&[], &[("GET /schemas/ids/1", &serde_json::json!({ "schema": schema }).to_string())]).await;
+    let spec = options(&[("format", "avro-confluent"), ("avro-confluent.url", &url)]);
+    let millis = DataType::Timestamp(arrow_schema::TimeUnit::Millisecond, None);
+    for (names, data_type, value, expected) in [
+        (&["N"][..], DataType::Int64, 1_u64, Some("columns are read as NULL")),
+        (&["a", "b"], DataType::Int64, 1, Some("columns are read as NULL")),
+        (&["n", "added"], DataType::Int64, 1, None),
+        (&["n"], DataType::Float32, (1 << 24) + 1, Some("an integer was rounded")),
+        (&["n"], DataType::Float64, (1 << 53) + 1, Some("an integer was rounded")),
+        (&["n"], DataType::Float64, 1 << 53, None),
+        (&["n"], millis.clone(), 20_240_115_103_000, Some("a number without a logical type")),
+        (&["n"], millis, 1_769_817_600_000, None),
+    ] {
+        let fields: Vec<Field> = names.iter().map(|name| Field::new(*name, data_type.clone(), true)).collect();
+        let mut decoder = decoder(&spec, Arc::new(Columns::new(fields)), &Handle::current()).unwrap();
+        let mut record = vec![0, 0, 0, 0, 1];
+        super::super::protobuf::wire::push_varint(value * 2, &mut record);
+        decoder.prepare(&[&record]).await.unwrap();
+        let warnings = decoder.decode(&[&record], |_| String::new()).unwrap().warnings;
+        let starts: Vec<&str> =
+            warnings.iter().map(|warning| &warning.message[..expected.map_or(0, str::len)]).collect();
+        assert_eq!(starts, Vec::from_iter(expected), "{names:?} {value}");
+    }
+}

@@ -5,7 +5,6 @@
 //! In a table without a declared key, all fields of a row together serve as its key.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::hash::{BuildHasher, Hasher, RandomState};
 
 use super::{ChangeEvent, Image};
@@ -26,6 +25,8 @@ pub(super) enum Comparison {
     /// The old row has NULL or zero in this column, and the added row had another value.
     LacksValue(usize),
     Different,
+    /// The row of the key has been retracted already.
+    Repeated,
 }
 
 /// A summary of the rows that a reader has added since it started.
@@ -33,12 +34,22 @@ pub(super) struct AddedRows {
     keys: Vec<String>,
     /// The indexes of the columns that the query reads, without the key.
     value_columns: Vec<usize>,
-    /// The current row by the hash of its key. `None` marks a key that has had two rows at once, whose old rows prove nothing.
-    sample: HashMap<u64, Option<RowSummary>>,
+    /// The state of each key, by its hash.
+    sample: HashMap<u64, KeyState>,
+    /// The number of keys in the sample that are [`KeyState::Retracted`].
+    retracted_keys: usize,
     comparisons_left: u32,
     /// The columns in which some added row had NULL. It is `None` until a row is added.
     null_columns: Option<ColumnMask>,
     hasher: RandomState,
+}
+
+#[derive(Clone, Copy)]
+enum KeyState {
+    Present(RowSummary),
+    Retracted,
+    /// The key has had two rows at once, so its old rows prove nothing.
+    Ambiguous,
 }
 
 /// One bit for each of the first 64 value columns.
@@ -57,6 +68,7 @@ impl AddedRows {
             keys,
             value_columns,
             sample: HashMap::new(),
+            retracted_keys: 0,
             null_columns: None,
             hasher: RandomState::new(),
         }
@@ -66,20 +78,30 @@ impl AddedRows {
         self.null_columns.is_none()
     }
 
-    /// Records the new row, which is decoded but not ended.
-    pub(super) fn add(&mut self, event: &impl ChangeEvent, rows: &Rows) {
+    /// Records the new row, which is decoded but not ended. Returns true if its key is known to have a row already.
+    pub(super) fn add(&mut self, event: &impl ChangeEvent, rows: &Rows) -> bool {
         self.null_columns = Some(self.null_columns.unwrap_or(0) | self.mask(rows, Column::is_null));
-        if self.comparisons_left > 0
-            && self.sample.len() < KEYS_MAX
-            && let Some(key) = self.key(event, Image::After)
-        {
-            let summary = self.summary(rows);
-            match self.sample.entry(key) {
-                Entry::Vacant(entry) => _ = entry.insert(Some(summary)),
-                Entry::Occupied(mut entry) if !self.keys.is_empty() => _ = entry.insert(None),
-                Entry::Occupied(_) => {}
+        let is_full = self.sample.len() >= KEYS_MAX;
+        if self.comparisons_left == 0 || (is_full && self.retracted_keys == 0) {
+            return false;
+        }
+        let Some(key) = self.key(event, Image::After) else { return false };
+        let present = KeyState::Present(self.summary(rows));
+        match self.sample.get_mut(&key) {
+            None if is_full => {}
+            None => _ = self.sample.insert(key, present),
+            Some(state @ KeyState::Retracted) => {
+                *state = present;
+                self.retracted_keys -= 1;
+            }
+            // A table without a key may have equal rows.
+            Some(_) if self.keys.is_empty() => {}
+            Some(state) => {
+                *state = KeyState::Ambiguous;
+                return true;
             }
         }
+        false
     }
 
     /// Removes the row with the key of the old row, which is decoded but not ended, and compares the two.
@@ -87,22 +109,36 @@ impl AddedRows {
         if self.comparisons_left == 0 {
             return Comparison::Unknown;
         }
-        let added = self.key(event, Image::Before).and_then(|key| {
-            let added = (*self.sample.get(&key)?)?;
-            self.sample.remove(&key);
-            Some(added)
-        });
+        let state = self.key(event, Image::Before).and_then(|key| self.mark_retracted(key));
         self.comparisons_left -= 1;
         if self.comparisons_left == 0 {
             self.sample = HashMap::new();
         }
-        let Some(added) = added else { return Comparison::Unknown };
+        let added = match state {
+            Some(KeyState::Present(added)) => added,
+            Some(KeyState::Retracted) => return Comparison::Repeated,
+            Some(KeyState::Ambiguous) | None => return Comparison::Unknown,
+        };
         let old = self.summary(rows);
         match old.blank_columns & !added.blank_columns {
             0 if old.fingerprint == added.fingerprint => Comparison::Equal,
             0 => Comparison::Different,
             lost => Comparison::LacksValue(self.value_columns[lost.trailing_zeros() as usize]),
         }
+    }
+
+    /// Returns the previous state of the key.
+    fn mark_retracted(&mut self, key: u64) -> Option<KeyState> {
+        if self.keys.is_empty() {
+            return self.sample.remove(&key);
+        }
+        let state = self.sample.get_mut(&key)?;
+        let previous = *state;
+        if let KeyState::Present(_) = previous {
+            *state = KeyState::Retracted;
+            self.retracted_keys += 1;
+        }
+        Some(previous)
     }
 
     /// Whether the current row has NULL in a column in which no added row had it.

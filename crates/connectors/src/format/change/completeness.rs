@@ -14,7 +14,7 @@ use weir_types::options::parse_boolean;
 
 use super::added_rows::{AddedRows, Comparison};
 use super::default_padding::DefaultPadding;
-use super::{ChangeEvent, Content, Image, ImageField, Operation, Producer, option_key};
+use super::{ChangeEvent, Content, Image, ImageField, Operation, Producer, option_key, warnings};
 use crate::format::rows::Rows;
 use crate::format::{Flaw, setting};
 
@@ -23,17 +23,6 @@ const SPARSE_ROWS_MAX: usize = 100_000;
 
 const OLD_ROW_LACKS_VALUE: &str = "the old row has no value for this column";
 const NEW_ROW_LACKS_VALUE: &str = "the new row has no value for this column";
-
-const OLD_ROW_DIFFERS: &str = "the old row of an event differs from the last row of its key, so results may be wrong. If old rows \
-    are partial or events are repeated, set 'changelog.mode' = 'upsert'";
-const OLD_ROW_MAY_BE_PARTIAL: &str = "the old row of an event has NULL where the added rows had values, so it may be partial and \
-    results may be wrong. Make the database log complete rows, and then set the format's option 'assume-complete-rows'";
-const OLD_ROW_MAY_HAVE_DEFAULTS: &str = "the old row of a delete cannot be verified, and may have column defaults in place of its \
-    values. Results are wrong unless PostgreSQL's replica identity is FULL. If it is, set the format's option 'assume-complete-rows'";
-const NEW_ROW_MAY_BE_PARTIAL: &str = "an update omits a column, which is read as NULL. Results are wrong unless MySQL's \
-    binlog_row_image is FULL. If it is, set the format's option 'assume-complete-rows'";
-const KEY_MAY_BE_PADDING: &str = "a delete has zero as its key, which may be padding. Results are wrong unless PostgreSQL's replica \
-    identity includes the PRIMARY KEY. If it does, set the format's option 'assume-complete-rows'";
 
 /// Checks the row images of one table. It learns from the events since the reader started; nothing is stored in snapshots.
 pub(super) struct CompletenessCheck {
@@ -159,10 +148,11 @@ impl CompletenessCheck {
             self.find_columns(event, &[Image::Before, Image::After]);
             self.check_omitted_columns(Image::After)?;
             if (0..self.history.len()).any(|column| !self.is_present[column] && self.may_exist(column)) {
-                rows.warn_once(NEW_ROW_MAY_BE_PARTIAL);
+                rows.warn_once(warnings::NEW_ROW_MAY_BE_PARTIAL);
             }
         }
         self.find_columns(event, &[Image::After]);
+        self.warn_of_first_omissions(new, rows);
         for (history, is_present) in self.history.iter_mut().zip(&self.is_present) {
             history.was_present |= *is_present;
             history.was_omitted |= !*is_present;
@@ -170,12 +160,30 @@ impl CompletenessCheck {
         Ok(())
     }
 
+    /// Warns of the columns that the new row of the last [`Self::find_columns`] is the first to omit.
+    fn warn_of_first_omissions(&self, new: &DecodedImage<'_, impl ChangeEvent>, rows: &mut Rows) {
+        for (column, history) in self.history.iter().enumerate() {
+            if self.is_present[column] || history.was_omitted {
+                continue;
+            }
+            let name = rows.columns.all[column].name().to_lowercase();
+            let is_debezium_update = new.operation == Operation::Update && self.producer == Producer::Debezium;
+            if !new.event.all_fields(Image::After, |field| field.name.to_lowercase() != name) {
+                rows.warn_once(warnings::NAME_IN_OTHER_CASE);
+            } else if is_debezium_update && (history.was_present || self.has_seen_all_columns) {
+                rows.warn_once(warnings::COLUMN_DROPPED);
+            }
+        }
+    }
+
     /// Remembers the new row, which is decoded but not ended.
-    pub(super) fn remember_new_row(&mut self, event: &impl ChangeEvent, rows: &Rows) {
+    pub(super) fn remember_new_row(&mut self, event: &impl ChangeEvent, rows: &mut Rows) {
         if !self.is_enabled {
             return;
         }
-        self.added.add(event, rows);
+        if self.added.add(event, rows) {
+            rows.warn_once(warnings::REPEATED_INSERT);
+        }
         if self.sparse_rows.len() < SPARSE_ROWS_MAX
             && self.may_be_sparse(rows)
             && let Some(row) = self.as_sparse(event, Image::After)
@@ -254,17 +262,29 @@ impl CompletenessCheck {
         }
         let may_be_padded = is_sparse || (is_delete && !self.has_seen_full_identity);
         let has_suspicious_null = may_be_padded && self.added.has_unprecedented_null(rows);
-        if comparison != Comparison::Unknown {
-            rows.warn_once(OLD_ROW_DIFFERS);
+        if comparison == Comparison::Repeated {
+            rows.warn_once(warnings::REPEATED_RETRACTION);
+        } else if comparison != Comparison::Unknown {
+            rows.warn_once(warnings::OLD_ROW_DIFFERS);
         } else if has_suspicious_null && (is_sparse || !self.added.is_empty()) {
-            rows.warn_once(OLD_ROW_MAY_BE_PARTIAL);
+            rows.warn_once(warnings::OLD_ROW_MAY_BE_PARTIAL);
         } else {
             self.has_seen_full_identity |= !is_sparse && !has_suspicious_null;
-            if self.default_padding.is_possible() && !self.value_columns.is_empty() && event.is_from_postgresql() {
-                rows.warn_once(OLD_ROW_MAY_HAVE_DEFAULTS);
+            if self.keys.is_empty() && self.have_columns_changed(rows) {
+                rows.warn_once(warnings::COLUMNS_CHANGED);
+            } else if self.default_padding.is_possible() && !self.value_columns.is_empty() && event.is_from_postgresql()
+            {
+                rows.warn_once(warnings::OLD_ROW_MAY_HAVE_DEFAULTS);
             }
         }
         Ok(())
+    }
+
+    /// Whether an added row has omitted a column that another added row, or the current old row, has.
+    fn have_columns_changed(&self, rows: &Rows) -> bool {
+        self.history.iter().zip(&rows.columns.all).any(|(history, column)| {
+            history.was_omitted && (history.was_present || self.has_seen_all_columns || !column.is_null(rows.len()))
+        })
     }
 
     /// Checks the old row of an update that lists no previous values, which is the same as its new row.
@@ -303,7 +323,7 @@ impl CompletenessCheck {
         if self.may_be_sparse(rows) {
             return Err(Flaw::of("the old row has no value in its key").of_table().with_hint(&self.hint));
         }
-        rows.warn_once(KEY_MAY_BE_PADDING);
+        rows.warn_once(warnings::KEY_MAY_BE_PADDING);
         Ok(())
     }
 

@@ -13,7 +13,7 @@ use weir_types::graph::ConnectorSpec;
 
 use super::completeness::{CompletenessCheck, DecodedImage};
 use super::values::Placeholder;
-use super::{ChangeEvent, Image, Operation, is_envelope_column, option_key};
+use super::{ChangeEvent, Image, Operation, is_envelope_column, option_key, warnings};
 use crate::format::Flaw;
 use crate::format::rows::Rows;
 
@@ -190,6 +190,9 @@ impl Interpreter {
         let Some(placeholder) = &self.placeholder else { return Ok(()) };
         let row = rows.len();
         for index in 0..rows.columns.all.len() {
+            if operation == Operation::Update && placeholder.may_be_in(&rows.columns.all[index], row) {
+                rows.warn_once(warnings::MAY_BE_PLACEHOLDER);
+            }
             if !placeholder.is_in_image(event, Image::After, &rows.columns.all[index], rows) {
                 continue;
             }

@@ -19,6 +19,7 @@ pub(super) mod metadata;
 #[cfg(test)]
 pub(super) mod tests;
 mod values;
+mod warnings;
 
 use arrow_schema::{Field, SchemaRef};
 use weir_types::Result;
@@ -149,7 +150,9 @@ impl Producer {
     /// The setting that makes this producer send complete rows.
     fn complete_rows_setting(self) -> &'static str {
         match self {
-            Self::Debezium => "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL",
+            Self::Debezium => {
+                "In MySQL, set binlog_row_image to FULL, and in PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL"
+            }
             Self::Canal | Self::Maxwell => "In MySQL, set binlog_row_image to FULL",
             Self::GoldenGate => "In GoldenGate, log all columns and set NOCOMPRESSUPDATES and NOCOMPRESSDELETES",
         }

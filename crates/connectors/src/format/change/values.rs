@@ -16,6 +16,11 @@ const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 /// The name-based UUID of the default placeholder, which Debezium puts into arrays of UUIDs.
 const DEFAULT_PLACEHOLDER_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
 
+/// The points that Debezium sends for an unchanged PostGIS geometry and geography, whatever the placeholder is.
+const PLACEHOLDER_POINTS: [[f64; 2]; 2] = [[-99_999_999.0, -99_999_999.0], [179.999_999, 89.999_999]];
+/// The beginning of a point in extended well-known binary: little-endian, with the SRID 4326.
+const POINT_HEADER: [u8; 9] = [1, 1, 0, 0, 0x20, 0xe6, 0x10, 0, 0];
+
 /// The value that Debezium sends in place of a long value that the database did not log: an unchanged TOAST value in PostgreSQL, or
 /// an unchanged LOB in Oracle.
 pub(super) struct Placeholder {
@@ -24,6 +29,8 @@ pub(super) struct Placeholder {
     numbers: Vec<i64>,
     /// The forms that it takes in a string column, depending on the type of the database column.
     spellings: Vec<Vec<u8>>,
+    /// [`PLACEHOLDER_POINTS`] as bytes and in base64.
+    points: Vec<Vec<u8>>,
 }
 
 impl Placeholder {
@@ -61,7 +68,9 @@ impl Placeholder {
             spellings.push(serde_json::json!([DEFAULT_PLACEHOLDER_UUID]).to_string());
         }
         let spellings = spellings.into_iter().map(String::into_bytes).chain([bytes.to_vec()]).collect();
-        Self { text: text.to_owned(), numbers, spellings }
+        let points = PLACEHOLDER_POINTS.map(|[x, y]| [&POINT_HEADER[..], &x.to_le_bytes(), &y.to_le_bytes()].concat());
+        let points = points.into_iter().flat_map(|point| [scalars::base64(&point).into_bytes(), point]).collect();
+        Self { text: text.to_owned(), numbers, spellings, points }
     }
 
     /// Whether the image, which is the current row, has the placeholder in this column.
@@ -91,8 +100,22 @@ impl Placeholder {
             }
             Values::Lists(elements, ends) => self.is_in_elements(elements, span(ends, row)),
             Values::Maps(entries, ends) => self.is_in_elements(&entries[0], span(ends, row)),
+            Values::Rows(fields) => fields.all.iter().any(|field| self.is_point(field, row)),
             _ => false,
         }
+    }
+
+    fn is_point(&self, field: &Column, row: usize) -> bool {
+        let (Values::Texts(bytes, ends) | Values::Bytes(bytes, ends)) = &field.values else { return false };
+        field.name() == "wkb" && self.points.iter().any(|point| *point == bytes[span(ends, row)])
+    }
+
+    /// Whether the value is an array with one `true` for each byte of the placeholder. Real arrays can look like that too.
+    #[inline]
+    pub(super) fn may_be_in(&self, column: &Column, row: usize) -> bool {
+        let Values::Lists(elements, ends) = &column.values else { return false };
+        let Values::Booleans(values) = &elements.values else { return false };
+        span(ends, row).map(|index| values.get_bit(index)).eq(self.numbers.iter().map(|number| *number != 0))
     }
 
     /// An array of numbers has one element for each byte of the placeholder. Other collections have it as their only element.
@@ -107,9 +130,15 @@ impl Placeholder {
                     || values().eq(numbers().map(|number| number.div_euclid(factor)))
             }),
             (Values::Floats(values), _) => values[span].iter().copied().eq(numbers().map(|number| number as f64)),
+            // The bytes are the unscaled values in the scale of the database, which may be less than that of the column.
             (Values::Decimals(values), DataType::Decimal128(_, scale)) => {
-                let one = scalars::power(*scale);
-                values[span].iter().copied().eq(numbers().map(|number| one.saturating_mul(number.into())))
+                let is_scaled_by = |factor: i128| {
+                    values[span.clone()]
+                        .iter()
+                        .copied()
+                        .eq(numbers().map(|number| factor.saturating_mul(number.into())))
+                };
+                span.len() == self.numbers.len() && (0..=*scale).map(scalars::power).any(is_scaled_by)
             }
             _ => span.len() == 1 && self.is_in(elements, span.start),
         }

@@ -82,7 +82,7 @@ fn misfit(data_type: &DataType, levels: usize, is_parquet: bool) -> Option<(Stri
                 let key = types::name(fields[0].data_type());
                 Some((
                     format!("a MAP whose keys are {key}"),
-                    "Keys of JSON are texts: CAST the map to STRING, or build it with STRING keys.",
+                    "Keys must be strings in this format: CAST the map to STRING, or build it with STRING keys.",
                 ))
             }
             entries => within(entries),

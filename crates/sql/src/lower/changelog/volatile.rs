@@ -115,6 +115,7 @@ impl VolatileColumns {
     pub(super) fn warnings(&self, nodes: &[Node], produced: &[Produced]) -> Vec<String> {
         let mut warnings = Vec::new();
         for (index, node) in nodes.iter().enumerate() {
+            warnings.extend(moving_rows_warning(node, produced));
             for input in node.inputs.iter().filter(|input| input.output == Output::Main) {
                 if let NodeKind::Calc { predicate: Some(predicate), .. } = &node.kind
                     && !produced[input.from].is_inserts()
@@ -167,7 +168,27 @@ impl VolatileColumns {
     }
 }
 
-const VOLATILE_FILTER: &str = "a filter reads the clock or another value that is new when a row is updated or deleted; a row     that has passed the filter is not retracted if its retraction does not pass";
+const VOLATILE_FILTER: &str = "a filter reads the clock or another value that is new when a row is updated or deleted; a row \
+    that has passed the filter is not retracted if its retraction does not pass";
+
+/// Warns of a partitioned table of changes in which the events of one row can be in several partitions.
+fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
+    let is_updating = || node.inputs.iter().any(|input| !produced[input.from].is_inserts());
+    let table = match &node.kind {
+        NodeKind::Source(table) if table.connector.has_change_format() => table,
+        NodeKind::Sink(sink) if sink.is_keyed() && is_updating() => &sink.table,
+        _ => return None,
+    };
+    let is_partition =
+        |origin: &Origin| matches!(origin, Origin::Metadata { key, .. } if partition::parse_key(key).is_some());
+    let column = (0..table.origins.len())
+        .find(|column| is_partition(&table.origins[*column]) && !table.primary_key.contains(column))?;
+    Some(format!(
+        "table {} has changes, and its partition column {} is not part of its PRIMARY KEY; if the changes of one row are in \
+         several partitions, they are read out of order or retract the wrong row. If a row never moves, add the column to the key",
+        table.name, table.columns[column].name
+    ))
+}
 
 /// The nodes whose results flow into an input.
 fn sources(inputs: &[Input], number: usize) -> impl Iterator<Item = usize> {

@@ -84,9 +84,8 @@ fn complete_rows_with_nulls_raise_no_warning() {
         insert(NULLS),
         postgresql("u", NULLS, OSLO),
         postgresql("u", OSLO, open),
-        // A changelog may add the new row of a key before it retracts the old one.
-        insert(OSLO),
         delete(open),
+        insert(OSLO),
         delete(OSLO),
     ];
     assert_warnings(all(), &[KEY], &records.each_ref().map(String::as_str), &[]);
@@ -194,4 +193,37 @@ fn the_delete_of_a_skipped_row_is_skipped() {
     let row = r#"{"id":1,"city":null,"amount":10}"#;
     let decoded = decode(not_null(all(), "city"), &[KEY, IGNORES], &[&insert(row), &delete(row)]).unwrap();
     assert_eq!((decoded.rows.num_rows(), decoded.skipped), (0, 2));
+}
+
+#[test]
+fn a_repeated_insert_or_delete_of_a_key_raises_a_warning() {
+    let (added, removed) = (insert(OSLO), delete(OSLO));
+    let read_again = postgresql("r", "null", &OSLO.replace("10", "11"));
+    for second in [&added, &read_again] {
+        assert_warnings(all(), &[KEY], &[&added, second, &removed], &["an event adds a row for a key"]);
+    }
+    assert_warnings(columns(&[]), &[KEY], &[&added, &added], &["an event adds a row for a key"]);
+    assert_warnings(all(), &[KEY], &[&added, &removed, &removed], &["an event updates or deletes a row that"]);
+    assert_warnings(all(), &[KEY], &[&added, &removed, &added, &removed], &[]);
+    assert_warnings(all(), &[], &[&added, &added, &removed, &removed], &[]);
+    assert_warnings(upserts(), &[KEY], &[&added, &added, &removed, &removed], &[]);
+}
+
+#[test]
+fn an_added_or_dropped_column_raises_a_warning_if_rows_cannot_be_matched() {
+    let short = r#"{"id":1,"city":"Oslo"}"#;
+    let other = r#"{"id":2,"city":"Bonn"}"#;
+    let changed = ["the columns of the events have changed"];
+    assert_warnings(all(), &[], &[&insert(short), &postgresql("u", OSLO, OSLO)], &changed);
+    assert_warnings(all(), &[], &[&insert(OSLO), &insert(other), &delete(short)], &changed);
+    assert_warnings(all(), &[], &[&insert(short), &insert(OSLO), &delete(short), &delete(OSLO)], &[]);
+    let update = postgresql("u", "null", short);
+    assert_warnings(upserts(), &[KEY], &[&insert(OSLO), &update], &["an update omits a column that earlier rows had"]);
+}
+
+#[test]
+fn a_field_in_another_letter_case_raises_a_warning() {
+    let added = insert(r#"{"id":1,"CITY":"Oslo"}"#);
+    assert_warnings(all(), &[], &[&added], &["a column is read as NULL, because"]);
+    assert_warnings(columns(&["id", "amount"]), &[], &[&added], &[]);
 }

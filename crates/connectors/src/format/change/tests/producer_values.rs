@@ -126,3 +126,19 @@ fn a_time_without_its_schema_raises_a_warning_unless_its_unit_is_declared_or_cer
     let hint = decode(coarse(), &[], &[&insert(36_000_000_000)]).err().unwrap().hint.unwrap();
     assert!(hint.contains("'json.time-unit'"), "{hint}");
 }
+
+#[test]
+fn the_placeholders_of_geometries_and_of_arrays_of_decimals_and_booleans_are_noticed() {
+    let update = |value: serde_json::Value| postgresql("u", "null", &json!({ "v": value }).to_string());
+    let fields = |data_type| vec![column("v", data_type), column(DELETED_COLUMN, DataType::Boolean)];
+    let reason = "column v: the event has the placeholder";
+    let geometry = DataType::Struct(vec![column("wkb", DataType::Binary), column("srid", DataType::Int32)].into());
+    for wkb in ["AQEAACDmEAAAAAAA/IPXl8EAAAD8g9eXwQ==", "AQEAACDmEAAADCHn/f9/ZkAYQs77/39WQA=="] {
+        assert_never_skipped(fields(geometry.clone()), &[KEY], &[&update(json!({"wkb": wkb, "srid": 4326}))], reason);
+    }
+    let cents: Vec<f64> = UNAVAILABLE.bytes().map(|byte| f64::from(byte) / 100.0).collect();
+    assert_never_skipped(fields(list(DataType::Decimal128(10, 3))), &[KEY], &[&update(json!(cents))], reason);
+    let flags = |count: usize| update(json!(vec![true; count]));
+    assert_warnings(fields(list(DataType::Boolean)), &[KEY], &[&flags(UNAVAILABLE.len())], &["an array of booleans"]);
+    assert_warnings(fields(list(DataType::Boolean)), &[KEY], &[&flags(3)], &[]);
+}
