@@ -26,7 +26,7 @@ use crate::cluster::metadata::{Machine, now};
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
-use crate::tables::sources;
+use crate::tables::{output, sources};
 use crate::turns::Turns;
 
 /// Longest script that is planned.
@@ -237,8 +237,8 @@ pub(crate) async fn new_job(
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
-        let restoring = judged(node, restoring, (&request, &reach), &planned, &graph)?;
-        planned.warnings.extend(restore::output_warnings(&restoring, &held, &graph, node).await);
+        let restoring = judged(node, restoring, (&request, &reach), &planned, &graph).await?;
+        planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
         planned.plan.check()?;
         for state in &planned.plan.dropped {
@@ -290,12 +290,12 @@ pub(crate) async fn plan_restore(
     let (sources, _) =
         sources::enumerate(store, &id, &graph, Names::LookOver(ended), Some(&held.manifest.operators)).await?;
     let restoring = restore::identified(restoring, &held, node).await?;
-    let restoring = judged(node, restoring, (request, reach), &planned, &graph)?;
+    let restoring = judged(node, restoring, (request, reach), &planned, &graph).await?;
     Ok(restore::planned(store, &restoring, held, &graph, sources).await?.plan)
 }
 
 /// A restore with what speaks against it, now that it is known into which job.
-fn judged(
+async fn judged(
     node: &Node<Machine>,
     restoring: Restoring,
     (request, reach): (&pb::SubmitRequest, &Reach),
@@ -309,8 +309,13 @@ fn judged(
         claim: planned.claim_mode,
         allow_duplicates: request.allow_duplicates,
     };
+    let places = if request.allow_duplicates { Vec::new() } else { output::places_with_all_servers(graph).await };
     node.read(|machine| {
-        let restoring = restoring.judged(now(), &machine.0, into);
+        let mut restoring = restoring.judged(now(), &machine.0, into);
+        // An earlier job may have named other brokers of the same cluster.
+        if restoring.terms.refused.is_empty() {
+            restoring.terms.refused.extend(machine.0.check_repeated(&restoring.record, &places).err());
+        }
         reach.check_restore(&machine.0, &restoring).map(|()| restoring)
     })
 }

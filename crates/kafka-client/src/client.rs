@@ -52,6 +52,14 @@ impl Client {
         &self.cluster.config
     }
 
+    /// Returns the addresses that the brokers advertise, as `host:port`.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if no broker answers. The request is not retried.
+    pub async fn broker_addresses(&self) -> Result<Vec<String>> {
+        self.cluster.broker_addresses().await
+    }
+
     /// All topics but Kafka's internal ones, by name.
     ///
     /// # Errors

@@ -311,6 +311,12 @@ impl Cluster {
         Ok(self.known_brokers())
     }
 
+    /// The addresses that the brokers advertise.
+    pub(crate) async fn broker_addresses(&self) -> Result<Vec<String>> {
+        self.refresh(Some(&[]), false).await?;
+        Ok(self.known.lock().brokers.values().map(Address::to_string).collect())
+    }
+
     /// Who creates and deletes topics.
     pub(crate) async fn controller(&self) -> Result<To> {
         self.refresh(Some(&[]), false).await?;

@@ -91,6 +91,7 @@ pub(crate) async fn identified(mut restoring: Restoring, held: &Held, node: &Nod
 
 /// Returns the warnings about transactions of the snapshot that may stay uncommitted.
 pub(crate) async fn output_warnings(
+    store: &StoreClient,
     restoring: &Restoring,
     held: &Held,
     graph: &JobGraph,
@@ -101,7 +102,9 @@ pub(crate) async fn output_warnings(
     }
     let mut warnings = Vec::from_iter(removed_sink_warning(held, graph));
     if !graph.options.other.contains_key(IGNORE_LOST_OUTPUT) {
-        warnings.extend(output::restore_warnings(graph, &SinkTransaction::in_snapshot(&held.manifest.operators)).await);
+        warnings.extend(
+            output::restore_warnings(store, graph, &SinkTransaction::in_snapshot(&held.manifest.operators)).await,
+        );
     }
     warnings
 }

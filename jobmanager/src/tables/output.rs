@@ -1,15 +1,20 @@
 //! Carries decisions about jobs' output out, wherever that goes ([`weir_connector_control`]).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use weir_connector_control::{Control, of};
 use weir_coordination::metadata::JobRecord;
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
-use weir_types::output::{CommittedSink, Settlement};
+use weir_types::output::{CommittedSink, Place, Settlement};
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
 use weir_types::{Code, Error, Result};
+
+/// How long the submission of a restore waits for a sink. A sink that is unreachable does not prevent the submission.
+const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 
 /// Carries out a settlement in all sinks of a job. A sink that is unavailable does not delay the others.
 ///
@@ -59,14 +64,32 @@ pub(crate) async fn commit_restored(
 }
 
 /// Returns a warning for each sink of a new job that cannot tell whether the restored transactions are committed.
-pub(crate) async fn restore_warnings(graph: &JobGraph, restored: &[SinkTransaction]) -> Vec<String> {
+pub(crate) async fn restore_warnings(
+    store: &StoreClient,
+    graph: &JobGraph,
+    restored: &[SinkTransaction],
+) -> Vec<String> {
     let mut warnings = Vec::new();
     for sink in CommittedSink::of(graph) {
         if let Some(connector) = of(sink.table.kind) {
-            warnings.extend(connector.restore_warning(&sink, &transactions_of(&sink.uid, restored)).await);
+            let transactions = transactions_of(&sink.uid, restored);
+            let warning = timeout(LOOKUP_WITHIN, connector.restore_warning(store, &sink, &transactions)).await;
+            warnings.extend(warning.ok().flatten());
         }
     }
     warnings
+}
+
+/// Returns the places to which a job commits, each with the addresses of all its servers and not only those that the job names.
+pub(crate) async fn places_with_all_servers(graph: &JobGraph) -> Vec<Place> {
+    let places = CommittedSink::of(graph).into_iter().map(async |mut sink| {
+        if let Some(connector) = of(sink.table.kind) {
+            let addresses = timeout(LOOKUP_WITHIN, connector.server_addresses(&sink)).await;
+            sink.place.servers.extend(addresses.unwrap_or_default());
+        }
+        sink.place
+    });
+    futures::future::join_all(places).await
 }
 
 fn transactions_of(sink: &OperatorUid, all: &[SinkTransaction]) -> Vec<PreparedTransaction> {
@@ -127,7 +150,6 @@ pub(crate) async fn remove_markers(record: JobRecord, is_abandoned: bool) {
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
-    use std::time::Duration;
 
     use weir_connector_control::filesystem::{marker, parts};
     use weir_coordination::metadata::{Command, NewJob, State};

@@ -30,7 +30,7 @@ use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::output::{CommittedSink, Settlement};
 use weir_types::snapshot::{SourcePositions, SplitPosition};
 use weir_types::time::Millis;
-use weir_types::transaction::PreparedTransaction;
+use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
 use weir_types::{Code, Error, Result};
 
 pub use self::handle::Handle;
@@ -218,8 +218,18 @@ pub trait Control: Send + Sync {
 
     /// Returns a warning if [`Control::commit_restored`] would find no trace of these transactions, although they may be uncommitted
     /// in a place that is not visible at the moment. This is called when the job is submitted.
-    async fn restore_warning(&self, _sink: &CommittedSink, _transactions: &[PreparedTransaction]) -> Option<String> {
+    async fn restore_warning(
+        &self,
+        _store: &StoreClient,
+        _sink: &CommittedSink,
+        _transactions: &[PreparedTransaction],
+    ) -> Option<String> {
         None
+    }
+
+    /// Returns the addresses of all servers of a sink's system, as far as they can be found. Another table can name any of them.
+    async fn server_addresses(&self, _sink: &CommittedSink) -> Vec<String> {
+        Vec::new()
     }
 
     /// A job has ended and its output is settled for good: nothing but that stays behind. If it is abandoned, no other job goes on from it.
@@ -412,6 +422,15 @@ fn check_lost(sink: &CommittedSink, mut lost: Vec<String>) -> Result<()> {
     }
     let message = format!("rows that were written to {} are lost: they can no longer be committed", sink.place);
     Err(Error::new(Code::OutputLost, message).with_detail(lost.join("; ")))
+}
+
+/// The warning for a restored sink whose topic or stream is not the one that has the snapshot's transactions.
+fn replaced_destination_warning(sink: &CommittedSink) -> String {
+    format!(
+        "{} is not the one to which the snapshot's transactions were written, so they are not committed now. Their rows are missing \
+         unless the old job has committed them. If it has, SET '{IGNORE_LOST_OUTPUT}' = 'true' to suppress this warning",
+        sink.place
+    )
 }
 
 /// Runs file work on a thread of its own.

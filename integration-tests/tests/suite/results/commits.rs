@@ -412,3 +412,28 @@ async fn a_restore_in_another_cluster_warns_if_the_output_directory_has_no_file_
     assert!(!warns(&other_cluster, &["-D", IGNORE_LOSS]));
     assert!(!warns(&cluster, &[]), "this cluster has confirmed the commit");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_recognises_its_topic_by_another_address_and_warns_of_another_topic() {
+    let Some(topics) = Topics::start(TOPICS).await else { return };
+    let cluster = Cluster::start(1, 1);
+    let script = kafka_script(&topics);
+    let job = submit(&cluster, &script, &[]);
+    for (ids, command) in [(0..10, "savepoint"), (10..20, "stop")] {
+        topics.append("in", None, &rows(ids.clone())).await;
+        has_read(&cluster, &job, ids.end).await;
+        cluster.weir_json(&[command, &job]);
+    }
+    let savepoints = cluster.weir_json(&["snapshots", "list", "--savepoints"]);
+    let older = savepoints[0]["directory"].as_str().expect("a directory");
+    let by_name = script.replace("127.0.0.1", "localhost");
+    assert_ne!(by_name, script);
+    let rejected = cluster.weir(&["run", "-d", "-s", older, &cluster.write("by_name.sql", &by_name)]);
+    assert!(rejected.stderr.contains("DUPLICATE_OUTPUT"), "{}", rejected.stderr);
+
+    topics.client.delete_topic("out").await.expect("a topic");
+    topics.create("out", 2).await;
+    let other_cluster = Cluster::start(1, 1);
+    let restored = other_cluster.weir_json(&["run", "-d", "-s", older, &cluster.path("job.sql")]);
+    assert!(restored["warnings"].to_string().contains("is not the one to which"), "{restored}");
+}

@@ -134,7 +134,12 @@ impl Control for Files {
         .await
     }
 
-    async fn restore_warning(&self, sink: &CommittedSink, transactions: &[PreparedTransaction]) -> Option<String> {
+    async fn restore_warning(
+        &self,
+        _store: &StoreClient,
+        sink: &CommittedSink,
+        transactions: &[PreparedTransaction],
+    ) -> Option<String> {
         let handle = transactions.iter().filter_map(PreparedFiles::decode).find(|handle| handle.files > 0)?;
         let root = PathBuf::from(path(&sink.table).ok()?);
         let bounds = Bounds::of(&sink.table);

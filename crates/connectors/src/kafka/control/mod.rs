@@ -98,6 +98,20 @@ impl Control for Kafka {
         output::commit_restored(&client(&sink.table)?, sink, transactions).await
     }
 
+    async fn restore_warning(
+        &self,
+        _store: &StoreClient,
+        sink: &CommittedSink,
+        transactions: &[PreparedTransaction],
+    ) -> Option<String> {
+        output::restore_warning(&client(&sink.table).ok()?, sink, transactions).await
+    }
+
+    async fn server_addresses(&self, sink: &CommittedSink) -> Vec<String> {
+        let Ok(client) = client(&sink.table) else { return Vec::new() };
+        client.broker_addresses().await.unwrap_or_default()
+    }
+
     async fn close(&self, job: &JobRecord, sink: &CommittedSink, _is_abandoned: bool) {
         output::close(job, sink).await;
     }

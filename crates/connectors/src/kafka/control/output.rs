@@ -51,13 +51,35 @@ pub(super) async fn commit_restored(
     sink: &CommittedSink,
     transactions: &[PreparedTransaction],
 ) -> Result<()> {
-    let mut outcomes =
-        commit(client, transactions.iter().filter_map(|restored| handle(restored).ok()).collect()).await?;
+    let mut handles = Vec::new();
+    for restored in transactions {
+        match handle(restored) {
+            Ok(prepared) => handles.push(prepared),
+            // A sink that was renamed is offered the transactions of other connectors too.
+            Err(_) => tracing::info!(
+                sink = sink.uid,
+                handle = restored.handle,
+                "skipped a restored transaction that is not Kafka's"
+            ),
+        }
+    }
+    let mut outcomes = commit(client, handles).await?;
     outcomes.retain(|(_, outcome)| *outcome != Outcome::Forgotten);
     check_outcomes(sink, &outcomes)?;
     // Deleting a topic after the commit is no loss.
     outcomes.retain(|(_, outcome)| *outcome == Outcome::Committed);
     check_topics(client, sink, &Vec::from_iter(outcomes.into_iter().map(|(prepared, _)| prepared))).await
+}
+
+/// See [`Control::restore_warning`](crate::Control::restore_warning).
+pub(super) async fn restore_warning(
+    client: &Client,
+    sink: &CommittedSink,
+    transactions: &[PreparedTransaction],
+) -> Option<String> {
+    let handles: Vec<Prepared> = transactions.iter().filter_map(|restored| handle(restored).ok()).collect();
+    let is_replaced = !client.deleted_topics(&handles).await.ok()?.is_empty();
+    is_replaced.then(|| crate::replaced_destination_warning(sink))
 }
 
 /// Returns `OUTPUT_LOST` if a topic to which these transactions have written no longer exists.

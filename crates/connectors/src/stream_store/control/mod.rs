@@ -134,6 +134,15 @@ impl Control for Streams {
         output::settle(&own(store, job)?, &job.id, sink, settlement, transactions).await
     }
 
+    async fn restore_warning(
+        &self,
+        store: &StoreClient,
+        sink: &CommittedSink,
+        transactions: &[PreparedTransaction],
+    ) -> Option<String> {
+        output::restore_warning(store, sink, transactions).await
+    }
+
     async fn commit_restored(
         &self,
         store: &StoreClient,

@@ -65,9 +65,7 @@ pub(super) async fn settle(
     let (Some(aborted), Some(info)) = (aborted, ask(store.describe_stream(&stream)).await?) else {
         return check_lost(sink, vec![format!("stream {stream} was deleted")]);
     };
-    let mut written =
-        transactions.iter().filter_map(|transaction| TransactionHandle::decode(transaction)?.stream_created_at_ms);
-    if written.any(|created_at_ms| created_at_ms != info.created_at_ms) {
+    if creation_times(transactions).any(|created_at_ms| created_at_ms != info.created_at_ms) {
         return check_lost(sink, vec![format!("stream {stream} was deleted and created again")]);
     }
     check_lost(sink, aborted)
@@ -87,6 +85,22 @@ pub(super) async fn commit_restored(
             .await?;
     }
     check_lost(sink, find_aborted(store, &stream, transactions).await?.unwrap_or_default())
+}
+
+/// See [`Control::restore_warning`](crate::Control::restore_warning).
+pub(super) async fn restore_warning(
+    store: &StoreClient,
+    sink: &CommittedSink,
+    transactions: &[PreparedTransaction],
+) -> Option<String> {
+    let written = creation_times(transactions).next()?;
+    let current = ask(store.describe_stream(&stream(&sink.table).ok()?)).await.ok()?;
+    current.is_none_or(|info| info.created_at_ms != written).then(|| crate::replaced_destination_warning(sink))
+}
+
+/// The creation times of the streams to which these transactions were written.
+fn creation_times(transactions: &[PreparedTransaction]) -> impl Iterator<Item = u64> {
+    transactions.iter().filter_map(|transaction| TransactionHandle::decode(transaction)?.stream_created_at_ms)
 }
 
 /// Describes those of `transactions` that are aborted. Returns `None` if the stream does not exist.
