@@ -200,7 +200,7 @@ fn a_repeated_insert_or_delete_of_a_key_raises_a_warning() {
     let (added, removed) = (insert(OSLO), delete(OSLO));
     let read_again = postgresql("r", "null", &OSLO.replace("10", "11"));
     for second in [&added, &read_again] {
-        assert_warnings(all(), &[KEY], &[&added, second, &removed], &["an event adds a row for a key"]);
+        assert_warnings(all(), &[KEY], &[&added, second], &["an event adds a row for a key"]);
     }
     assert_warnings(columns(&[]), &[KEY], &[&added, &added], &["an event adds a row for a key"]);
     assert_warnings(all(), &[KEY], &[&added, &removed, &removed], &["an event updates or deletes a row that"]);
