@@ -8,6 +8,8 @@ use weir_state::values::{Data, Values};
 use weir_types::graph::TimeBounds;
 use weir_types::{Error, Result};
 
+use crate::operators::sorted::timer_map_bytes;
+
 /// Rows of an interval join that go within one step of this many go together.
 const STEPS: i64 = 64;
 
@@ -179,7 +181,7 @@ impl Ends {
 
     /// Bytes held.
     pub(super) fn bytes(&self) -> usize {
-        self.count * size_of::<u32>()
+        timer_map_bytes(self.rows.len(), self.count)
     }
 }
 

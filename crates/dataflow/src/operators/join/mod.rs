@@ -443,6 +443,9 @@ impl Keyed for Join {
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         let plan = &self.plan;
         let appends = |input: usize| plan.bounds.is_none() && !plan.retracting[input] && !plan.only_keys_of(input);
-        (appends(0) || appends(1)).then(|| [0, 1].map(|input| (snapshot::TABLES[input], appends(input))))
+        // Spilled rows expire by table, so inputs with different times to live cannot share one.
+        let lifetimes_differ = self.sides[0].rows.lifetime_ms() != self.sides[1].rows.lifetime_ms();
+        (appends(0) || appends(1) || lifetimes_differ)
+            .then(|| [0, 1].map(|input| (snapshot::TABLES[input], appends(input))))
     }
 }

@@ -18,8 +18,11 @@ use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::group::GroupAggregate;
 use crate::operators::portion::{Portion, Room};
 use crate::operators::sorted::list::{Entry, List};
-use crate::operators::sorted::{EventTime, Input, Picked, ROWS, RowPlan, Sorted, keep};
+use crate::operators::sorted::{EventTime, Input, Picked, ROWS, RowPlan, Sorted, keep, units_per_ms};
 use crate::operators::ttl::StateTtl;
+
+/// How long a key outlives its frame of processing time. A row gets that time upstream, and may be delayed on its way here.
+const ROW_DELAY_MAX_MS: u64 = 60_000;
 
 /// See the module's documentation.
 #[derive(Debug)]
@@ -95,8 +98,13 @@ impl Ordered {
         };
         let calls = Calls::new(&spec.aggregates, input, results)?;
         let mut sorted = Sorted::new(plan);
-        if matches!(spec.frame, Frame::Rows { preceding: Some(_) }) {
-            sorted = sorted.with_idle_ttl(ttl)?;
+        match (spec.frame, &spec.mode, spec.order.first()) {
+            (Frame::Rows { preceding: Some(_) }, ..) => sorted = sorted.with_idle_ttl(ttl)?,
+            (Frame::Range { preceding: Some(distance) }, OverMode::ProcessingTime, Some(sort)) => {
+                let units_per_ms = units_per_ms(input.field(sort.column).data_type()).unwrap_or(1);
+                sorted = sorted.with_idle_ttl(&ttl_of_range(distance.div_ceil(units_per_ms.unsigned_abs()), ttl))?;
+            }
+            _ => {}
         }
         let running = if unbounded { None } else { Running::new(&calls) };
         Ok(Self { output, range, frame: spec.frame, sorted, width, time_key, calls, running, totals, event_time })
@@ -275,6 +283,13 @@ impl Ordered {
     }
 }
 
+/// How long an idle key is kept whose frames reach `range_ms` back in processing time. As in Flink, a time to live never cuts a frame short.
+fn ttl_of_range(range_ms: u64, ttl: &StateTtl) -> StateTtl {
+    let longest_ms = range_ms.saturating_add(ROW_DELAY_MAX_MS);
+    let ttl_ms = ttl.ttl_ms.unwrap_or(longest_ms).clamp(range_ms.saturating_add(1), longest_ms);
+    StateTtl { ttl_ms: Some(ttl_ms.min(i64::MAX.unsigned_abs())), clock: ttl.clock.clone() }
+}
+
 /// Emits inserts.
 fn emit_columns(schema: &SchemaRef, columns: Vec<ArrayRef>, out: &mut dyn Collector) -> Result<()> {
     let rows = RecordBatch::try_new(SchemaRef::clone(schema), columns)
@@ -358,12 +373,7 @@ impl Operator for Ordered {
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
         let Some(time) = &mut self.event_time else { return Ok(Progress::Done) };
-        let mut keys = Vec::new();
-        while let Some(entry) = time.due.first_entry().filter(|entry| *entry.key() <= watermark.0) {
-            keys.extend(entry.remove());
-        }
-        keys.sort_unstable();
-        keys.dedup();
+        let keys = time.take_due(watermark.0);
         time.firing.extend(keys);
         let until = time.last_lead(watermark.0);
         let (mut due, mut visited, mut room) = (Due::default(), Vec::new(), Room::default());
@@ -425,7 +435,8 @@ impl Operator for Ordered {
 
     fn state_bytes(&self) -> u64 {
         let running = self.running.as_ref().map_or(0, Running::bytes);
-        (self.sorted.bytes() + running) as u64 + self.totals.as_ref().map_or(0, Operator::state_bytes)
+        let timers = self.event_time.as_ref().map_or(0, EventTime::bytes);
+        (self.sorted.bytes() + running + timers) as u64 + self.totals.as_ref().map_or(0, Operator::state_bytes)
     }
 
     fn late_rows(&self) -> u64 {

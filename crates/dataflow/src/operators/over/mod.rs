@@ -5,7 +5,7 @@
 //! - In any other order, over frames that do not end with their row, and over rows that are updated or deleted, results change: after every batch each row whose result
 //!   differs is emitted anew ([`updates`]).
 //! - With a time to live, a key goes with its rows and its sums when no row has come for so long, unless some wait for the
-//!   watermark. Frames that reach back a stretch of time forget their rows by themselves.
+//!   watermark. Frames that reach back a stretch of time need no time to live: the watermark or the clock ends their rows.
 //! - Only rows that some frame may still reach are kept; for frames that begin with the first row, sums so far are kept instead.
 //! - Nearly all aggregates move on with their frames ([`running`]). Arrays, and sums of distinct numbers that are no integers, do not:
 //!   where there is one, frames are read whole.

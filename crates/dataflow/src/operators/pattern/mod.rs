@@ -114,13 +114,7 @@ impl Matches {
     /// Keys about which something is to be done at this time.
     fn note_due(&mut self, until_ms: i64) {
         let Some(time) = &mut self.time else { return };
-        let mut keys = Vec::new();
-        while let Some(entry) = time.due.first_entry().filter(|entry| *entry.key() <= until_ms) {
-            keys.extend(entry.remove());
-        }
-        keys.sort_unstable();
-        keys.dedup();
-        self.due.extend(keys);
+        self.due.extend(time.take_due(until_ms));
     }
 
     /// Looks at some of the keys that are due, and emits what is found.
@@ -251,7 +245,7 @@ impl Operator for Matches {
 
     fn timer_ms(&self) -> Option<i64> {
         let time = self.time.as_ref().filter(|_| !self.by_event_time)?;
-        if self.due.is_empty() { time.due.first_key_value().map(|(at_ms, _)| *at_ms) } else { Some(i64::MIN) }
+        if self.due.is_empty() { time.next_due_ms() } else { Some(i64::MIN) }
     }
 
     fn on_clock(&mut self, now_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
@@ -268,7 +262,8 @@ impl Operator for Matches {
     }
 
     fn state_bytes(&self) -> u64 {
-        (self.sorted.bytes() + self.paths_bytes + self.begun.len() * size_of::<Begun>()) as u64
+        let timers = self.time.as_ref().map_or(0, EventTime::bytes);
+        (self.sorted.bytes() + timers + self.paths_bytes + self.begun.len() * size_of::<Begun>()) as u64
     }
 
     fn late_rows(&self) -> u64 {

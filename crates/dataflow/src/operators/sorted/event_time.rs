@@ -20,7 +20,9 @@ pub(crate) struct EventTime {
     name: String,
     units_per_ms: i64,
     /// Keys by an event time, in ms, at which something is to be done about them.
-    pub(crate) due: BTreeMap<i64, Vec<u32>>,
+    due: BTreeMap<i64, Vec<u32>>,
+    /// The number of keys in all lists of `due`.
+    due_count: usize,
     pub(crate) firing: VecDeque<u32>,
     /// The word up to which rows of the first of these have been emitted; 0: none has, for this watermark.
     pub(crate) fired_lead: u64,
@@ -32,18 +34,15 @@ pub(crate) struct EventTime {
 impl EventTime {
     pub(crate) fn new(column: usize, plan: &RowPlan, range: KeyRange) -> Result<Self> {
         let field = plan.input.field(column);
-        let units_per_ms = match field.data_type() {
-            DataType::Timestamp(TimeUnit::Millisecond, _) => 1,
-            DataType::Timestamp(TimeUnit::Microsecond, _) => 1_000,
-            DataType::Timestamp(TimeUnit::Nanosecond, _) => 1_000_000,
-            other => return Err(Error::invalid(format!("event time is a timestamp, not {other}"))),
-        };
+        let units_per_ms = units_per_ms(field.data_type())
+            .ok_or_else(|| Error::invalid(format!("event time is a timestamp, not {}", field.data_type())))?;
         let value = plan.values.binary_search(&column);
         Ok(Self {
             value: value.map_err(|_| Error::invalid("rows are ordered by their key"))?,
             name: field.name().clone(),
             units_per_ms,
             due: BTreeMap::new(),
+            due_count: 0,
             firing: VecDeque::new(),
             fired_lead: 0,
             emitted_until: Horizon::new(range),
@@ -83,7 +82,30 @@ impl EventTime {
         let keys = self.due.entry(at_ms).or_default();
         if keys.last() != Some(&key) {
             keys.push(key);
+            self.due_count += 1;
         }
+    }
+
+    /// The earliest time at which a key is due.
+    pub(crate) fn next_due_ms(&self) -> Option<i64> {
+        self.due.first_key_value().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Removes the keys that are due at or before `until_ms`, and returns each of them once.
+    pub(crate) fn take_due(&mut self, until_ms: i64) -> Vec<u32> {
+        let mut keys = Vec::new();
+        while let Some(entry) = self.due.first_entry().filter(|entry| *entry.key() <= until_ms) {
+            keys.extend(entry.remove());
+        }
+        self.due_count -= keys.len();
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+
+    /// Bytes held.
+    pub(crate) fn bytes(&self) -> usize {
+        timer_map_bytes(self.due.len(), self.due_count) + self.firing.capacity() * size_of::<u32>()
     }
 
     /// Notes when to look at a key whose rows have come back.
@@ -95,8 +117,14 @@ impl EventTime {
 
     /// See [`crate::operator::Keyed::timers`].
     pub(crate) fn timers(&self, sorted: &Sorted, show: &mut dyn FnMut(u64, i64)) {
+        // Only the earliest time of a key counts, and a frequent key has one for nearly every row.
+        let mut is_shown = vec![false; sorted.keys.slots()];
         for (due_ms, keys) in &self.due {
-            keys.iter().for_each(|&key| show(sorted.keys.hash(key), *due_ms));
+            for &key in keys {
+                if !std::mem::replace(&mut is_shown[key as usize], true) {
+                    show(sorted.keys.hash(key), *due_ms);
+                }
+            }
         }
     }
 
@@ -105,6 +133,22 @@ impl EventTime {
         let next = until_ms.saturating_add(1).saturating_mul(self.units_per_ms);
         lead_of(next.saturating_sub(1))
     }
+}
+
+/// The units of a timestamp type in a millisecond; `None` for other types.
+pub(crate) fn units_per_ms(data_type: &DataType) -> Option<i64> {
+    match data_type {
+        DataType::Timestamp(TimeUnit::Millisecond, _) => Some(1),
+        DataType::Timestamp(TimeUnit::Microsecond, _) => Some(1_000),
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => Some(1_000_000),
+        _ => None,
+    }
+}
+
+/// Estimates the bytes of a `BTreeMap<i64, Vec<u32>>` with `times` entries, whose lists have `slots` elements in all.
+pub(crate) fn timer_map_bytes(times: usize, slots: usize) -> usize {
+    // Ascending times leave the nodes half full. A list has capacity for at least four elements, and is two thirds full on average.
+    times * 2 * size_of::<(i64, Vec<u32>)>() + (slots * 3 / 2).max(times * 4) * size_of::<u32>()
 }
 
 /// Words of timestamps, which sort as unsigned numbers; see [`super::order::Order`].

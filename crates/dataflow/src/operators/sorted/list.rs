@@ -140,6 +140,8 @@ impl List {
         run.insert(spot.at, entry);
         if run.len() > RUN_MAX {
             let second = run.split_off(RUN_MAX / 2);
+            // Rows in the order of time never come to the first half again.
+            run.shrink_to_fit();
             self.rest.insert(spot.run, second);
         }
     }

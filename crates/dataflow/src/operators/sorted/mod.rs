@@ -27,7 +27,7 @@ use crate::clock::Clock;
 use crate::element::Batch;
 use crate::operators::ttl::{FORGOTTEN_MAX, StateTtl};
 pub(crate) use changing::Changing;
-pub(crate) use event_time::EventTime;
+pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 use order::View;
@@ -266,10 +266,12 @@ impl Sorted {
         self.keys.forget(key)
     }
 
-    /// Bytes held, what hangs on long lists aside.
+    /// Bytes held.
     pub(crate) fn bytes(&self) -> usize {
-        let entries = self.rows.len() * size_of::<Entry>();
-        self.keys.bytes() + self.rows.bytes() + self.lists.len() * size_of::<List>() + entries
+        // A list has capacity for at least four entries, and is two thirds full on average.
+        let entries = (self.rows.len() * 3 / 2).max(self.keys.len() * 4) * size_of::<Entry>();
+        let idle = self.idle.as_ref().map_or(0, Expiry::bytes);
+        self.keys.bytes() + self.rows.bytes() + self.lists.len() * size_of::<List>() + entries + idle
     }
 }
 
