@@ -6,7 +6,7 @@
 use std::task::{Context, Poll};
 
 use weir_state::memory::Memory;
-use weir_state::spill::FrozenSpill;
+use weir_state::spill::{FrozenSpill, UnrestoredKeys};
 use weir_state::{FrozenTable, Horizon, RestoredRows, Since};
 use weir_types::Result;
 use weir_types::control::SpillProgress;
@@ -54,17 +54,28 @@ pub struct Frozen {
     pub tables: Vec<FrozenTable>,
     /// Those that are on the disk instead.
     pub spilled: Vec<FrozenSpill>,
+    /// The rest of the state, if the barrier has arrived during a lazy restore.
+    pub unrestored: Option<Unrestored>,
+}
+
+/// The part of an operator's state that is still only in the snapshot from which it is being restored.
+#[derive(Debug)]
+pub struct Unrestored {
+    /// The keys to copy into the new snapshot, if any are left.
+    pub keys: Option<UnrestoredKeys>,
+    /// Resolves when the restore has ended. The new snapshot must not complete earlier, because the old one may be deleted then.
+    pub restore_ended: Settled,
 }
 
 impl Frozen {
     /// State that is all in memory.
     pub fn of(tables: Vec<FrozenTable>) -> Self {
-        Self { tables, spilled: Vec::new() }
+        Self { tables, ..Self::default() }
     }
 
     /// Whether there is no table.
     pub fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.spilled.is_empty()
+        self.tables.is_empty() && self.spilled.is_empty() && self.unrestored.is_none()
     }
 }
 
@@ -95,7 +106,7 @@ pub trait Operator {
         Ok(())
     }
 
-    /// Moves state to the disk if memory is short; keys that are being restored are whole. While it answers [`Progress::More`], it is
+    /// Moves state to the disk if memory is short. It is also called after every [`Operator::restore`]. While it answers [`Progress::More`], it is
     /// called again once [`Operator::poll_ready`] is.
     ///
     /// # Errors
@@ -173,6 +184,12 @@ pub trait Operator {
     /// # Errors
     /// As [`Operator::process`].
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress>;
+
+    /// Whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones watermarks, so that rows do not
+    /// wait with them.
+    fn defers_watermarks(&self) -> bool {
+        false
+    }
 
     /// When the operator wants to hear of the clock, in milliseconds since the epoch; none: never.
     fn timer_ms(&self) -> Option<i64> {
@@ -265,7 +282,7 @@ pub trait Keyed: Operator {
     }
 
     /// The table of each input, and whether its rows are only added to it without looking at those that are there; none: any row may
-    /// need all tables.
+    /// need all tables. An operator that has such tables has no timers, and accepts the rows of a key in any number of restores.
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         None
     }

@@ -1,6 +1,7 @@
 //! From what an operator has given up to the entries of a run: the rows of all its tables, together by hash.
 //!
 //! Memory is short when this runs. So hashes are cut into stretches, and the rows of one stretch at a time are put in order.
+//! A key with many rows becomes several entries, so that writing, merging and reading it take little memory.
 
 use std::iter::Peekable;
 use std::ops::Range;
@@ -9,7 +10,7 @@ use std::vec;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
-use super::rows::Table;
+use super::rows::{Table, restore_order};
 use super::run::{Entry, RunWriter, Stamp};
 use super::timers::Timer;
 use crate::format::columns;
@@ -23,6 +24,8 @@ const STRETCH_ROWS: usize = 256 << 10;
 const STRETCHES_MAX: usize = 8;
 /// Rows whose values are read together: they stay in the core's cache from their first column to their last.
 const CHUNK_ROWS: usize = 128;
+/// An entry ends with the row that brings it to this size.
+const ENTRY_BYTES_MAX: usize = 64 << 10;
 /// The id of the column that tells the rows of a key apart.
 const NUMBER: &str = "number";
 
@@ -42,8 +45,13 @@ struct Part<'t> {
     frozen: &'t FrozenTable,
     /// The table, and its number.
     table: (&'t Table, usize),
+    stretch: KeyRange,
     /// Ascending.
     rows: Vec<HashedRow>,
+    /// A stretch with more than twice this many rows, as one with a frequent key has, is listed in several passes.
+    rows_per_pass: usize,
+    /// Whether the stretch has more rows after `rows`.
+    is_truncated: bool,
     /// So many are written.
     written: usize,
     /// Those whose values are in `columns`.
@@ -52,10 +60,21 @@ struct Part<'t> {
 }
 
 impl Part<'_> {
-    fn list(&mut self, stretch: KeyRange) {
+    /// Lists the first rows of `stretch` that follow the row `after`.
+    fn list(&mut self, stretch: KeyRange, after: Option<HashedRow>) {
         self.rows.clear();
         let is_within = |row: &&HashedRow| row.hash.wrapping_sub(stretch.start()) <= stretch.end() - stretch.start();
-        (self.frozen.rows)(&mut |shown| self.rows.extend(shown.iter().filter(is_within)));
+        let mut first_omitted = None;
+        (self.frozen.rows)(&mut |shown| {
+            let is_next = |row: &&HashedRow| Some(**row) > after && first_omitted.is_none_or(|first| **row < first);
+            self.rows.extend(shown.iter().filter(is_within).filter(is_next));
+            if self.rows.len() > 2 * self.rows_per_pass {
+                first_omitted = Some(*self.rows.select_nth_unstable(self.rows_per_pass).1);
+                self.rows.truncate(self.rows_per_pass);
+            }
+        });
+        self.stretch = stretch;
+        self.is_truncated = first_omitted.is_some();
         self.rows.sort_unstable();
         (self.written, self.gathered) = (0, 0..0);
     }
@@ -78,15 +97,20 @@ impl Part<'_> {
         self.rows.get(self.written).map(|row| row.hash)
     }
 
+    /// Appends rows of `hash` until there are no more, or the entry is full.
     fn encode(&mut self, hash: u64, next_number: &mut Option<&mut i64>, into: &mut Vec<u8>) {
-        while self.next_hash() == Some(hash) {
+        while self.next_hash() == Some(hash) && into.len() < ENTRY_BYTES_MAX {
             if self.written == self.gathered.end {
                 self.gather(next_number);
             }
             let rows = self.rows[self.written..self.gathered.end].iter().take_while(|row| row.hash == hash).count();
             let first = self.written - self.gathered.start;
+            let rows = self.table.0.rows_to_fill(&self.columns, first..first + rows, ENTRY_BYTES_MAX - into.len());
             self.table.0.encode(self.table.1, &self.columns, first..first + rows, into);
             self.written += rows;
+            if self.is_truncated && self.written == self.rows.len() {
+                self.list(self.stretch, self.rows.last().copied());
+            }
         }
     }
 }
@@ -112,21 +136,29 @@ pub(super) struct Marks<'a> {
 impl<'t> Eviction<'t> {
     /// Of tables with their numbers among those that are `known`.
     pub(super) fn new(tables: &[(&'t FrozenTable, usize)], known: &'t [Table]) -> Self {
-        let part = |&(frozen, number): &(&'t FrozenTable, usize)| {
-            let columns = frozen.columns.iter().map(|_| Gathered::default()).collect();
-            Part { frozen, table: (&known[number], number), rows: Vec::new(), written: 0, gathered: 0..0, columns }
+        let rows: usize = tables.iter().map(|(frozen, _)| survey(&frozen.rows).rows).sum();
+        let part = |&(frozen, number): &(&'t FrozenTable, usize)| Part {
+            frozen,
+            table: (&known[number], number),
+            stretch: KeyRange::FULL,
+            rows: Vec::new(),
+            rows_per_pass: STRETCH_ROWS.max(rows / STRETCHES_MAX),
+            is_truncated: false,
+            written: 0,
+            gathered: 0..0,
+            columns: frozen.columns.iter().map(|_| Gathered::default()).collect(),
         };
-        Self {
-            parts: tables.iter().map(part).collect(),
-            rows: tables.iter().map(|(frozen, _)| survey(&frozen.rows).rows).sum(),
-        }
+        let mut parts: Vec<Part<'t>> = tables.iter().map(part).collect();
+        // A large key is restored entry by entry.
+        parts.sort_by_key(|part| restore_order(&part.frozen.name));
+        Self { parts, rows }
     }
 
     /// Answers the bytes of all entries, and of those without rows.
     pub(super) fn write(mut self, range: KeyRange, mut marks: Marks<'_>, run: &mut RunWriter) -> Result<(u64, u64)> {
         let (mut rows, mut bytes, mut empty) = (Vec::new(), 0, 0);
         for stretch in stretches(range, self.rows.div_ceil(STRETCH_ROWS).clamp(1, STRETCHES_MAX)) {
-            self.parts.iter_mut().for_each(|part| part.list(stretch));
+            self.parts.iter_mut().for_each(|part| part.list(stretch, None));
             loop {
                 let replaced = marks.replaced.peek().copied().filter(|hash| *hash <= stretch.end());
                 let Some(hash) = self.parts.iter().filter_map(Part::next_hash).chain(replaced).min() else { break };
@@ -135,7 +167,10 @@ impl<'t> Eviction<'t> {
                 let passed = marks.timers.iter().take_while(|timer| timer.hash < hash).count();
                 marks.timers = &marks.timers[passed..];
                 let timer = marks.timers.first().filter(|timer| timer.hash == hash && !rows.is_empty());
-                let (replaces, due_ms) = (marks.replaced.next_if_eq(&hash).is_some(), timer.map(|timer| timer.due_ms));
+                let due_ms = timer.map(|timer| timer.due_ms);
+                // Readers stop at an entry that replaces older ones, so only the last entry of a hash may do so.
+                let is_last = self.parts.iter().all(|part| part.next_hash() != Some(hash));
+                let replaces = is_last && marks.replaced.next_if_eq(&hash).is_some();
                 let entry = Entry { hash, stamp: marks.stamp, replaces, due_ms, rows: &rows };
                 bytes += entry.bytes();
                 empty += if rows.is_empty() { entry.bytes() } else { 0 };

@@ -129,16 +129,16 @@ impl FrozenSpill {
 }
 
 /// A file that is made when it gets its first rows.
-struct File<'a> {
-    store: &'a dyn SnapshotStore,
-    path: String,
-    table: String,
-    fields: Vec<Field>,
-    writer: Option<TableWriter>,
+pub(super) struct File<'a> {
+    pub(super) store: &'a dyn SnapshotStore,
+    pub(super) path: String,
+    pub(super) table: String,
+    pub(super) fields: Vec<Field>,
+    pub(super) writer: Option<TableWriter>,
 }
 
 impl File<'_> {
-    fn write(&mut self, columns: &[ArrayRef]) -> Result<()> {
+    pub(super) fn write(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let writer = match self.writer.take() {
             Some(writer) => writer,
             None => TableWriter::create(self.store, self.path.clone(), &self.table, self.fields.clone())?,

@@ -11,7 +11,7 @@ use weir_types::key_range::KeyRange;
 
 use super::disk::SpillDisk;
 use super::run::{Entry, Expected, Run, RunFile, RunWriter, Scan, Stamp};
-use super::timers::{Timer, Timers};
+use super::timers::{LiveTimers, Timer, Timers};
 use crate::format::file::check_wanted;
 
 /// After so many entries it is asked whether more are wanted.
@@ -92,17 +92,33 @@ impl Merge {
     pub fn run(mut self, wanted: &dyn Fn() -> bool) -> Result<Merged> {
         let mut writer = RunWriter::new(&self.disk, self.range, self.expected)?;
         let mut has_expired = false;
+        let has_timers = self.timers.iter().any(|timers| timers.peek().is_some());
+        let newest = self.files.last().map_or(0, |file| file.newest.0);
+        let mut live = LiveTimers::new(if has_timers { self.expected.keys } else { 0 }, newest);
         visit(&self.files, wanted, |entry| {
             let is_needless = self.purge.is_some_and(|Purge { told_until, lives_from }| match entry.rows {
                 [] => entry.stamp <= told_until,
                 _ => entry.stamp < lives_from && entry.due_ms.is_none(),
             });
             has_expired |= is_needless && !entry.rows.is_empty();
+            if let Some(due_ms) = entry.due_ms {
+                live.insert(Timer { due_ms, hash: entry.hash });
+            }
             if is_needless { Ok(()) } else { writer.push(entry) }
         })?;
-        let run = writer.finish(self.level, || earliest(&mut self.timers))?;
+        let run = writer.finish(self.level, || earliest_live(&mut self.timers, &live))?;
         Ok(Merged { places: self.places, run, has_expired, garbage: self.garbage })
     }
+}
+
+/// Takes timers up to the earliest one whose entry is kept.
+fn earliest_live(all: &mut [Timers], live: &LiveTimers) -> Result<Option<Timer>> {
+    while let Some(timer) = earliest(all)? {
+        if live.may_contain(timer) {
+            return Ok(Some(timer));
+        }
+    }
+    Ok(None)
 }
 
 /// Takes the earliest timer from all that have it.

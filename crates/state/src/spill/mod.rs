@@ -17,6 +17,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod unrestored;
 
 pub use disk::SpillDisk;
 pub use eviction::Evicted;
@@ -25,3 +26,4 @@ pub use frozen::{FrozenSpill, write_spilled};
 pub use merge::{Merge, Merged};
 pub use tables::{Layout, Limits, Loaded, SpilledTables, key_too_large};
 pub use timers::Timer;
+pub use unrestored::{StoredTables, UnrestoredKeys};

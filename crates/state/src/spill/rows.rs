@@ -11,10 +11,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullBufferBuilder, RecordBatch, UInt64Array};
-use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, SchemaRef};
 use weir_types::{Error, Result};
 
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, HASH_COLUMN};
+use crate::format::schema::GROUPS;
 use crate::snapshot::gather::Gathered;
 use crate::tables::frozen::FrozenTable;
 use crate::tables::values::{Form, Values, arrow_error};
@@ -32,10 +33,20 @@ pub(super) struct Table {
 
 impl Table {
     pub(super) fn of(table: &FrozenTable) -> Result<Self> {
-        let fields = || table.columns.iter().map(|(field, _)| field.clone());
-        let forms = fields().map(|field| Form::of_key(field.data_type())).collect::<Result<_>>()?;
-        let schema = Schema::new(std::iter::once(hash_field()).chain(fields()).collect::<Vec<_>>());
-        Ok(Self { name: table.name.clone(), schema: Arc::new(schema), forms })
+        let forms = table.columns.iter().map(|(field, _)| Form::of_key(field.data_type())).collect::<Result<_>>()?;
+        Ok(Self { name: table.name.clone(), schema: table.schema(), forms })
+    }
+
+    /// The number of rows from the start of `places` whose strings first add up to `bytes`, or all of them.
+    pub(super) fn rows_to_fill(&self, columns: &[Gathered<'_>], places: Range<usize>, bytes: usize) -> usize {
+        let strings = || columns.iter().zip(&self.forms).filter(|(_, form)| matches!(form, Form::Bytes));
+        let mut total = 0;
+        // The last row is taken whatever its size, so a key with one row costs nothing here.
+        let full = (places.start..places.end - 1).position(|place| {
+            total += strings().map(|(values, _)| values.bytes[place].map_or(0, <[u8]>::len)).sum::<usize>();
+            total >= bytes
+        });
+        full.map_or(places.len(), |last| last + 1)
     }
 
     /// Appends rows whose values are in these places; the table has this number.
@@ -68,6 +79,11 @@ impl Table {
 
 pub(super) fn hash_field() -> Field {
     Field::new(HASH_COLUMN, DataType::UInt64, false)
+}
+
+/// Sorts tables into the order in which an operator expects the rows of a key.
+pub(super) fn restore_order(table: &str) -> (bool, &str) {
+    (table != GROUPS, table)
 }
 
 /// Takes a batch of the table with a number.

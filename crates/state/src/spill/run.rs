@@ -5,7 +5,8 @@
 //! entry   hash: 8 bytes, stamp · 4 + replaces · 2 + has a timer, [timer], length, rows
 //! ```
 //!
-//! Invariants: entries of one hash stand together, the newest first; nothing of a block is believed before its checksum is.
+//! Invariants: entries of one hash stand together, the newest first, and those of one eviction in the order of their
+//! rows; nothing of a block is believed before its checksum is.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -82,6 +83,8 @@ pub(super) struct Run {
     pub(super) timers: Timers,
     /// How many hashes it has.
     pub(super) keys: usize,
+    /// Bytes of the rows of the hash that has the most.
+    pub(super) largest_key_bytes: u64,
     /// Of the oldest entry that waits for nothing.
     pub(super) oldest: Option<Stamp>,
     /// How often it was merged; never higher than an older one's.
@@ -107,6 +110,12 @@ impl Run {
             goes_on = goes_on && scan.pick(hashes, show)?;
         }
         Ok(scan.blocks.read_bytes)
+    }
+
+    /// A scan of the part of the run in which `hash` can have entries.
+    pub(super) fn scan_around(&self, hash: u64) -> Option<Scan> {
+        let (span, _) = self.spans(&[hash]).pop()?;
+        Some(Scan::new(&self.file, span))
     }
 
     /// Where to read for which of the hashes.
@@ -332,6 +341,9 @@ pub(super) struct RunWriter {
     stride: u64,
     last: Option<u64>,
     keys: usize,
+    /// Bytes of the rows of the last hash so far.
+    key_bytes: u64,
+    largest_key_bytes: u64,
     oldest: Option<Stamp>,
     newest: Stamp,
 }
@@ -348,6 +360,8 @@ impl RunWriter {
             stride: expected.bytes / (expected.memory / size_of::<(u64, u64)>()).max(1) as u64,
             last: None,
             keys: 0,
+            key_bytes: 0,
+            largest_key_bytes: 0,
             oldest: None,
             newest: Stamp::default(),
         })
@@ -362,6 +376,7 @@ impl RunWriter {
         if is_new {
             self.filter.insert(entry.hash);
             self.keys += 1;
+            self.key_bytes = 0;
             // Nobody is to read a long key on the way to a short one.
             if self.continues || entry.rows.len() > BLOCK_BYTES {
                 self.end_block()?;
@@ -374,6 +389,8 @@ impl RunWriter {
             }
             self.continues = !is_new;
         }
+        self.key_bytes += entry.rows.len() as u64;
+        self.largest_key_bytes = self.largest_key_bytes.max(self.key_bytes);
         self.newest = self.newest.max(entry.stamp);
         if entry.due_ms.is_none() && !entry.rows.is_empty() {
             self.oldest = Some(self.oldest.map_or(entry.stamp, |oldest| oldest.min(entry.stamp)));
@@ -403,9 +420,9 @@ impl RunWriter {
         let length = u32::try_from(block.len()).map_err(|_| {
             Error::new(
                 Code::ResourceExhausted,
-                format!("the key with hash {:016x} has over 4 GiB", self.last.unwrap_or(0)),
+                format!("a row of the key with hash {:016x} has over 4 GiB", self.last.unwrap_or(0)),
             )
-            .with_hint("One key is kept in one piece: group or join by more columns.")
+            .with_hint("A row of state is stored in one piece: group or join by more columns.")
         })?;
         head.copy_from_slice(&(u64::from(crc32c(block)) << u32::BITS | u64::from(length)).to_le_bytes());
         if self.buffer.len() >= TRANSFER_BYTES {
@@ -431,11 +448,20 @@ impl RunWriter {
         }
         self.end_block()?;
         self.file.append(&self.buffer)?;
-        let Self { file, mut filter, mut index, keys, oldest, newest, .. } = self;
+        let Self { file, mut filter, mut index, keys, largest_key_bytes, oldest, newest, .. } = self;
         filter.fit(keys);
         index.shrink_to_fit();
         let span = entries_end..file.len();
         let file = Arc::new(RunFile { file, entries_end, newest });
-        Ok(Some(Run { timers: Timers::open(&file, span)?, file, filter, index, keys, oldest, level }))
+        Ok(Some(Run {
+            timers: Timers::open(&file, span)?,
+            file,
+            filter,
+            index,
+            keys,
+            largest_key_bytes,
+            oldest,
+            level,
+        }))
     }
 }

@@ -1,13 +1,15 @@
 //! What an operator has on disk of some of its tables, and which of that it has got back.
 //!
 //! Invariant: of a hash that is resident, the operator has everything, and what runs have of it does not count. Of any other it has
-//! nothing, but for rows that are only [added](Layout::appends) to those of the runs.
+//! nothing, but for rows that are only [added](Layout::appends) to those of the runs, and for the last rows of a key that was
+//! [split](SpilledTables::split_key) during a restore.
 
 mod load;
 
 use std::ops::Range;
 use std::sync::Arc;
 
+use arrow::datatypes::SchemaRef;
 use hashbrown::HashSet;
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
@@ -20,6 +22,7 @@ use super::rows::Table;
 use super::run::{Expected, Run, RunWriter, Stamp};
 use crate::tables::changes::Since;
 use crate::tables::memory::Memory;
+use load::KeyReader;
 pub use load::{Loaded, key_too_large};
 
 /// Runs of one level that are merged. The more, the less is written again, and the more filters are asked for a key.
@@ -43,9 +46,9 @@ pub struct Layout {
 pub struct Limits {
     /// … filters and indexes;
     pub index: usize,
-    /// … the entries of several keys that come back at once;
+    /// … the entries that come back at once;
     pub load: usize,
-    /// … those of one key.
+    /// … those of one key, which come in several steps if they exceed `load`.
     pub key: usize,
 }
 
@@ -63,6 +66,10 @@ pub struct SpilledTables {
     /// Those of them that runs have entries of, and what these take.
     replaced: Vec<u64>,
     replaced_bytes: u64,
+    /// Hashes whose rows may be spread over several runs although the layout does not append.
+    split: HashSet<u64>,
+    /// The large key of which the operator has only a part so far.
+    loading: Option<KeyReader>,
     /// Hashes whose timers have gone off, and which are not looked at yet; the next one last.
     due: Vec<u64>,
     /// So many keys have fitted into memory at once.
@@ -100,6 +107,8 @@ impl SpilledTables {
             resident: HashSet::new(),
             replaced: Vec::new(),
             replaced_bytes: 0,
+            split: HashSet::new(),
+            loading: None,
             due: Vec::new(),
             keys_at_once: load::KEYS_MAX,
             origin_ms: None,
@@ -127,6 +136,21 @@ impl SpilledTables {
         self.runs.iter().map(|run| run.file.file.len()).sum()
     }
 
+    /// Bytes of the largest key in any run.
+    pub fn largest_key_bytes(&self) -> u64 {
+        self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
+    }
+
+    /// The name and the columns of every table that has been spilled.
+    pub fn schemas(&self) -> impl Iterator<Item = (String, SchemaRef)> {
+        self.tables.iter().map(|table| (table.name.clone(), Arc::clone(&table.schema)))
+    }
+
+    /// Declares that the next eviction has only the first rows of `hash`, and that a later one adds to them.
+    pub fn split_key(&mut self, hash: u64) {
+        self.split.insert(hash);
+    }
+
     /// Bytes of memory that finding keys on the disk takes.
     pub fn index_bytes(&self) -> usize {
         self.runs.iter().map(Run::memory).sum()
@@ -150,6 +174,7 @@ impl SpilledTables {
         self.resident = HashSet::new();
         let mut replaced = std::mem::take(&mut self.replaced);
         replaced.sort_unstable();
+        replaced.dedup();
         let mut tables = Vec::new();
         for frozen in evicted.tables.iter().filter(|frozen| self.layout.table.is_none_or(|name| name == frozen.name)) {
             let number = self.tables.iter().position(|table| table.name == frozen.name);

@@ -238,6 +238,88 @@ fn as_many_of_the_first_keys_come_back_as_fit_and_one_that_never_can_is_named() 
     assert_eq!(error.message, format!("the key with hash {:016x} exceeds the TaskManager's memory budget", hash(65)));
 }
 
+/// Loads a key in as many steps as it takes.
+fn load_key(tables: &mut SpilledTables, key: i64, limits: Limits) -> Vec<String> {
+    let mut steps = vec![tables.load(&[hash(key)], limits).unwrap()];
+    while tables.is_loading_key() {
+        steps.push(tables.load_more(limits).unwrap());
+    }
+    let mut strings: Vec<String> = steps.into_iter().flat_map(|step| rows_of(step).into_values().flatten()).collect();
+    strings.sort();
+    strings
+}
+
+fn one_key(key: i64, numbers: std::ops::Range<usize>, bytes: usize) -> Rows {
+    Rows::from([(key, numbers.map(|number| format!("{number:0bytes$}")).collect())])
+}
+
+#[test]
+fn a_large_key_is_written_merged_and_read_with_little_memory() {
+    let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+    let limits = Limits { load: 256 << 10, key: usize::MAX, ..LIMITS };
+    let rows = one_key(1, 0..2000, 10_000);
+    for _ in 0..3 {
+        let mut evicted = evicted(&rows, 0);
+        let mut loaded = 0;
+        let allocations = allocation_counter::measure(|| {
+            tables.evict(&mut evicted, limits).unwrap();
+            merge(&mut tables, 0);
+            loaded += rows_of(tables.load(&[hash(1)], limits).unwrap())[&1].len();
+            while tables.is_loading_key() {
+                loaded += rows_of(tables.load_more(limits).unwrap())[&1].len();
+            }
+        });
+        assert_eq!(loaded, 2000);
+        assert!(allocations.bytes_max < 3 << 20, "{} bytes for a key of 20 MB", allocations.bytes_max);
+    }
+    assert_eq!(tables.runs(), 1, "the replaced versions were merged away");
+}
+
+#[test]
+fn a_key_with_more_rows_than_are_sorted_at_once_keeps_them_all() {
+    let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+    let limits = Limits { key: usize::MAX, ..LIMITS };
+    let mut rows = one_text_each(0..100, 6);
+    rows.extend(one_key(50, 0..600_000, 6));
+    tables.evict(&mut evicted(&rows, 0), limits).unwrap();
+    assert!(load_key(&mut tables, 50, limits) == rows[&50]);
+    assert!((0..100).filter(|key| *key != 50).all(|key| load_key(&mut tables, key, limits) == rows[&key]));
+}
+
+#[test]
+fn the_parts_of_a_split_key_come_back_together_until_they_are_replaced() {
+    for load in [1000, 1 << 20] {
+        let (mut tables, _, _directory) = tables(Layout::default(), u64::MAX);
+        let limits = Limits { load, ..LIMITS };
+        tables.split_key(hash(1));
+        tables.evict(&mut evicted(&one_key(1, 0..100, 1000), 0), limits).unwrap();
+        tables.evict(&mut evicted(&one_key(1, 100..200, 1000), 0), limits).unwrap();
+        assert_eq!(load_key(&mut tables, 1, limits), one_key(1, 0..200, 1000)[&1]);
+        tables.evict(&mut evicted(&one_key(1, 50..150, 1000), 0), limits).unwrap();
+        assert_eq!(load_key(&mut tables, 1, limits), one_key(1, 50..150, 1000)[&1]);
+    }
+}
+
+#[test]
+fn timers_of_replaced_entries_leave_the_disk_and_the_others_fire() {
+    let (mut tables, disk, _directory) = tables(Layout::default(), u64::MAX);
+    let hashes = keys(0..500).1;
+    let mut first_bytes = 0;
+    for round in 0..50 {
+        if round > 0 {
+            tables.load(&hashes, LIMITS).unwrap();
+        }
+        let mut evicted = evicted(&one_text_each(0..500, 4), 0);
+        evicted.timers.extend(hashes.iter().map(|&hash| Timer { due_ms: 1000 + round, hash }));
+        tables.evict(&mut evicted, LIMITS).unwrap();
+        merge(&mut tables, 0);
+        first_bytes = if round == 0 { disk.used() } else { first_bytes };
+        assert!(disk.used() <= 3 * first_bytes, "{} bytes in round {round}, {first_bytes} at first", disk.used());
+    }
+    assert_eq!(rows_of(tables.load_due((0, 1048), LIMITS).unwrap()), Rows::new());
+    assert_eq!(rows_of(tables.load_due((1048, 1049), LIMITS).unwrap()), one_text_each(0..500, 4));
+}
+
 #[test]
 fn a_disk_that_is_full_missing_or_damaged_says_so() {
     let (mut small, disk, directory) = tables(Layout::default(), 1000);

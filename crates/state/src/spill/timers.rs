@@ -1,17 +1,24 @@
 //! When keys of a run have to be looked at again, the earliest first: so time finds its keys without a search.
 //!
-//! A timer may be of an entry that a newer one has replaced. The entry itself says whether its time has come.
+//! A timer may be of an entry that a newer one has replaced. The entry itself says whether its time has come. A merge drops
+//! such timers ([`LiveTimers`]).
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use weir_types::Result;
+use weir_types::key_range::KeyRange;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::filter::Filter;
 use super::run::{Blocks, RunFile};
 use crate::tables::varint::{Reader, put_signed};
 
 /// Read at once: every run holds as much.
 const AHEAD_BYTES: usize = 8 << 10;
+
+/// The most that [`LiveTimers`] takes: enough for ten million timers, and still of use for fifty million.
+const FILTER_BYTES_MAX: usize = 16 << 20;
 
 /// A time at which something is to be done about the keys of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,6 +33,35 @@ impl Timer {
     pub(super) fn write(self, into: &mut Vec<u8>) {
         put_signed(into, self.due_ms);
         into.extend_from_slice(&self.hash.to_le_bytes());
+    }
+}
+
+/// The timers of the entries that a merge keeps.
+///
+/// Entries are merged by hash and timers by time, so the two meet through a Bloom filter. A dead timer that passes it is harmless, and
+/// the next merge uses another seed.
+pub(super) struct LiveTimers {
+    filter: Filter,
+    seed: u64,
+}
+
+impl LiveTimers {
+    /// An empty set for up to `timers` timers.
+    pub(super) fn new(timers: usize, seed: u64) -> Self {
+        Self { filter: Filter::new(KeyRange::FULL, timers, FILTER_BYTES_MAX), seed }
+    }
+
+    pub(super) fn insert(&mut self, timer: Timer) {
+        self.filter.insert(self.fingerprint(timer));
+    }
+
+    pub(super) fn may_contain(&self, timer: Timer) -> bool {
+        self.filter.may_have(self.fingerprint(timer))
+    }
+
+    fn fingerprint(&self, timer: Timer) -> u64 {
+        let both = u128::from(timer.hash) << u64::BITS | u128::from(timer.due_ms.cast_unsigned());
+        xxh3_64_with_seed(&both.to_le_bytes(), self.seed)
     }
 }
 

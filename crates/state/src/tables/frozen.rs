@@ -6,9 +6,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field};
+use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use weir_types::Result;
 
+use crate::format::file::HASH_COLUMN;
 use crate::snapshot::gather::{BytesCells, Find, Gathered, KeyColumn, WideCells, WordCells, WordColumn};
 use crate::snapshot::sort::Placed;
 use crate::tables::keys::FrozenKeys;
@@ -169,6 +170,13 @@ impl FrozenTable {
     /// The table's name, unique within its operator.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The columns that a state file of the table has: the key hash, then the operator's.
+    pub fn schema(&self) -> SchemaRef {
+        let hash = Field::new(HASH_COLUMN, DataType::UInt64, false);
+        let fields = self.columns.iter().map(|(field, _)| field.clone());
+        Arc::new(Schema::new(std::iter::once(hash).chain(fields).collect::<Vec<_>>()))
     }
 }
 

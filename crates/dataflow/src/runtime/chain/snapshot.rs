@@ -40,12 +40,25 @@ impl Node {
     /// The operator's, with its name; `RESOURCE_EXHAUSTED` if what it holds by now does not fit into memory.
     pub async fn restore(&mut self, state: RestoredRows) -> Result<()> {
         let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
-        let are_whole = state.completes.is_some();
         operator.restore(state).map_err(|error| named(&self.name, error))?;
-        while are_whole && operator.make_room().map_err(|error| named(&self.name, error))? == Progress::More {
+        self.make_room().await
+    }
+
+    /// Waits until the operator has spilled as much as it has to.
+    ///
+    /// # Errors
+    /// As [`Node::restore`].
+    pub async fn make_room(&mut self) -> Result<()> {
+        let Stage::Operator(operator) = &mut self.stage else { return Ok(()) };
+        while operator.make_room().map_err(|error| named(&self.name, error))? == Progress::More {
             poll_fn(|cx| operator.poll_ready(cx)).await;
         }
         self.account_state()
+    }
+
+    fn defers_watermarks(&self) -> bool {
+        matches!(&self.stage, Stage::Operator(operator) if operator.defers_watermarks())
+            || self.links.iter().any(|(_, link)| matches!(link, Link::Node(node) if node.defers_watermarks()))
     }
 
     /// One step of getting ready for a barrier, here and behind.
@@ -89,6 +102,11 @@ impl Node {
 }
 
 impl OperatorChain {
+    /// See [`crate::operator::Operator::defers_watermarks`].
+    pub fn defers_watermarks(&self) -> bool {
+        self.root.defers_watermarks()
+    }
+
     /// Forgets some of the state whose time to live is over, and spills what has to be; a barrier has to wait, and there has to be
     /// room again, while it answers [`Progress::More`].
     ///
@@ -114,9 +132,9 @@ impl OperatorChain {
                     if let Some(horizon) = operator.horizon() {
                         (watermark, released) = (Watermark(horizon.least_ms()), horizon.released());
                     }
-                    let Frozen { tables, spilled } = operator.freeze(since, &memory)?;
-                    let tables = tables.into_iter().map(|table| table.with_memory(&memory)).collect();
-                    (Frozen { tables, spilled }, None)
+                    let state = operator.freeze(since, &memory)?;
+                    let tables = state.tables.into_iter().map(|table| table.with_memory(&memory)).collect();
+                    (Frozen { tables, ..state }, None)
                 }
                 Stage::Sink(sink) => (Frozen::default(), Some(sink.prepare(barrier)?)),
             };

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use arrow_schema::SchemaRef;
 use weir_state::Since;
 use weir_state::memory::Memory;
 use weir_state::spill::{Evicted, FrozenSpill, Layout, Limits, Loaded, Merged, SpilledTables};
@@ -40,6 +41,9 @@ pub(super) struct Summary {
     pub(super) index_bytes: u64,
     /// When the first key may have to be looked at.
     pub(super) due_ms: Option<i64>,
+    pub(super) largest_key_bytes: u64,
+    /// Whether the operator has only a part of a large key.
+    pub(super) is_loading_key: bool,
 }
 
 impl Disk {
@@ -75,6 +79,16 @@ impl Disk {
         self.tables.iter().map(|tables| tables.resident_bytes() as u64).sum()
     }
 
+    /// The name and the columns of every table on the disk.
+    pub(super) fn schemas(&self) -> impl Iterator<Item = (String, SchemaRef)> {
+        self.tables.iter().flat_map(SpilledTables::schemas)
+    }
+
+    /// See [`SpilledTables::split_key`].
+    pub(super) fn split_key(&mut self, hash: u64) {
+        self.tables.iter_mut().for_each(|tables| tables.split_key(hash));
+    }
+
     pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match (&mut self.job, &mut self.merge) {
             (Some(job), _) => job.poll(cx),
@@ -83,7 +97,7 @@ impl Disk {
         }
     }
 
-    /// The keys that a job has brought back, if one has ended.
+    /// The keys that a job has brought back, if one has ended. If a large key is incomplete, the job for its next part is started.
     pub(super) fn collect(&mut self, share: &Share, now_ms: impl Fn() -> i64) -> Result<Option<Vec<Loaded>>> {
         let Some((tables, loaded)) = Job::take_if_done(&mut self.job)? else { return Ok(None) };
         self.tables = tables;
@@ -91,8 +105,13 @@ impl Disk {
             disk_bytes: self.tables.iter().map(SpilledTables::disk_bytes).sum(),
             index_bytes: self.tables.iter().map(|tables| tables.index_bytes() as u64).sum(),
             due_ms: self.tables.iter().filter_map(SpilledTables::next_due_ms).min(),
+            largest_key_bytes: self.tables.iter().map(SpilledTables::largest_key_bytes).max().unwrap_or(0),
+            is_loading_key: self.tables.iter().any(SpilledTables::is_loading_key),
         };
         self.start_merge(share, now_ms());
+        if self.summary.is_loading_key {
+            self.start(share, |tables, limits| tables.iter_mut().map(|tables| tables.load_more(limits)).collect());
+        }
         Ok(Some(loaded))
     }
 

@@ -8,6 +8,7 @@
 //! nothing more to emit; its thread never waits for a disk.
 
 mod disk;
+mod restore;
 mod restoring;
 mod space;
 mod sweep;
@@ -29,10 +30,11 @@ use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, T
 use crate::operators::portion::Portion;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
-use restoring::Restoring;
-pub(crate) use restoring::StoredState;
-use space::Share;
+use restore::IncompleteKeys;
+pub use restoring::StoredState;
+use restoring::{Restoring, ScanMode};
 pub use space::SpillSpace;
+use space::{LargeKeyTurn, Share};
 use sweep::Sweep;
 
 /// How often a large operator without input looks whether others need its memory.
@@ -51,10 +53,14 @@ pub struct Spilling {
     is_used: bool,
     /// A key that it got back and that has much: giving that up would gain nothing.
     large: Option<LargeKey>,
+    /// Bytes that the operator has received so far of a large key that is being read from the disk.
+    loading_bytes: u64,
     share: Share,
     disk: Disk,
     /// Bytes of the operator before this one, while they are being written.
     evicting_bytes: u64,
+    /// Set by an eviction, until the next look at a lazy restore.
+    has_just_evicted: bool,
     /// Keys have been fetched for the rows that wait: they stay until these are processed.
     has_fetched: bool,
     /// Everything has been fetched for the barrier that waits.
@@ -64,10 +70,16 @@ pub struct Spilling {
     sweep: Option<Sweep>,
     /// No timer of a key on the disk is at or before this time.
     swept_ms: i64,
-    /// Of the snapshot, while keys come back from one before anything else.
+    /// The horizon of a snapshot, from the time that rows of it are restored until the operator is told that their keys are complete.
     restored_from: Option<Horizon>,
-    /// While they do beside everything else.
+    incomplete: Option<IncompleteKeys>,
+    turn: LargeKeyTurn,
+    /// The lazy restore that is in progress.
     restoring: Option<Restoring>,
+    /// Whether the tables of the snapshot that is being restored have other columns than the operator's.
+    has_other_columns: bool,
+    /// Whether the last snapshot has copied unrestored keys. No checkpoint can build on such a snapshot.
+    has_frozen_in_restore: bool,
     /// Whether the operator itself was frozen for the checkpoint that the last one built on, and for the last one.
     knows_changes: (bool, bool),
     clock: Clock,
@@ -99,15 +111,21 @@ impl Spilling {
             make,
             is_used: false,
             large: None,
+            loading_bytes: 0,
             share,
             evicting_bytes: 0,
+            has_just_evicted: false,
             has_fetched: false,
             has_fetched_all: false,
             horizon: Horizon::new(range),
             sweep: None,
             swept_ms: i64::MIN,
             restored_from: None,
+            incomplete: None,
+            turn: LargeKeyTurn::default(),
             restoring: None,
+            has_other_columns: false,
+            has_frozen_in_restore: false,
             knows_changes: (false, false),
             clock: Clock::Machine,
             looked_ms: 0,
@@ -123,71 +141,69 @@ impl Spilling {
         Self { clock, ..self }
     }
 
-    /// Whether it is worth while, and possible: no time can pass before all keys have said what they wait for.
-    pub(crate) fn can_begin_without(&self, stored: &StoredState) -> bool {
-        self.operator.timing() == Timing::Never && self.share.are_many(stored.rows())
-    }
-
-    /// Restores its state beside the rows that it is given.
-    pub(crate) async fn restore_meanwhile(&mut self, stored: StoredState) -> Result<()> {
-        self.restoring = Some(Restoring::open(stored, &self.share.space).await?);
-        Ok(())
-    }
-
-    /// Takes over what other threads have finished, and answers whether nothing has to be waited for.
+    /// Takes over the results of work on the disk. Returns whether there is nothing to wait for.
     fn collect(&mut self) -> Result<bool> {
         if let Some(loaded) = self.disk.collect(&self.share, || self.clock.now_ms())? {
             self.evicting_bytes = 0;
-            loaded.into_iter().try_for_each(|loaded| self.take_back(loaded))?;
+            self.take_back(loaded)?;
             self.count();
         }
         if self.disk.is_lent() {
             return Ok(false);
         }
         self.disk.adopt_merged(&self.share)?;
-        Ok(!self.disk.is_busy() && self.collect_restored()?)
+        Ok(!self.disk.is_busy())
     }
 
-    fn take_back(&mut self, loaded: Loaded) -> Result<()> {
-        self.progress.misses += loaded.keys;
-        self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
-        self.progress.read_bytes += loaded.read_bytes;
-        let (large, before, mut rows) = (loaded.large, self.operator.state_bytes(), loaded.into_rows(&self.horizon));
-        if rows.len() > 0 {
-            self.is_used = true;
-            rows.try_for_each(|rows| self.operator.restore(rows))?;
+    /// Passes rows from the disk to the operator.
+    fn take_back(&mut self, all: Vec<Loaded>) -> Result<()> {
+        let before = self.operator.state_bytes();
+        let large_hash = all.iter().find_map(|loaded| loaded.large);
+        let mut has_rows = false;
+        for loaded in all {
+            self.progress.misses += loaded.keys;
+            self.progress.lookups += if self.sweep.is_some() { loaded.keys } else { 0 };
+            self.progress.read_bytes += loaded.read_bytes;
+            for rows in loaded.into_rows(&self.horizon) {
+                has_rows = true;
+                self.operator.restore(rows)?;
+            }
+        }
+        self.is_used |= has_rows;
+        let is_complete = !self.disk.summary.is_loading_key;
+        if has_rows && is_complete {
             self.operator.go_on_from(self.horizon.clone())?;
         }
-        let bytes = self.operator.state_bytes().saturating_sub(before);
-        self.large =
-            large.map(|hash| LargeKey { hash, bytes }).into_iter().chain(self.large).max_by_key(|key| key.bytes);
+        if let Some(hash) = large_hash {
+            self.loading_bytes += self.operator.state_bytes().saturating_sub(before);
+            if self.large.is_none_or(|key| key.bytes <= self.loading_bytes) {
+                self.large = Some(LargeKey { hash, bytes: self.loading_bytes });
+            }
+        }
+        if is_complete {
+            self.loading_bytes = 0;
+        }
         Ok(())
     }
 
-    /// The same for what comes of a snapshot.
-    fn collect_restored(&mut self) -> Result<bool> {
-        let Some(restoring) = &mut self.restoring else { return Ok(true) };
-        let (rows, is_amid) = (restoring.take()?, restoring.is_amid());
-        if is_amid {
-            restoring.wait();
+    /// [`Operator::make_room`], with the scan of a lazy restore in the given mode.
+    fn make_room_while(&mut self, mode: ScanMode) -> Result<Progress> {
+        if !self.collect()? || self.turn.is_waiting()? {
+            return Ok(Progress::More);
         }
-        self.restoring.take_if(|restoring| restoring.is_done());
-        rows.into_iter().try_for_each(|rows| self.restore(rows))?;
-        if !is_amid {
-            self.end_restore()?;
+        // If every delivery of the scan filled the memory again, rows would never have their turn.
+        let has_just_evicted = std::mem::take(&mut self.has_just_evicted);
+        self.collect_restored(if has_just_evicted { ScanMode::Paused } else { mode })?;
+        if let Some(keys) = self.incomplete {
+            return self.make_room_mid_key(keys, mode);
         }
-        Ok(!is_amid)
-    }
-
-    /// The keys that have come of a snapshot are whole.
-    fn end_restore(&mut self) -> Result<()> {
-        if let Some(horizon) = self.restored_from.take() {
-            self.operator.restored(horizon.clone())?;
-            self.horizon = self.operator.released().unwrap_or(horizon).going_on();
-            self.large = None;
-            self.count();
+        self.end_restore()?;
+        self.count();
+        if !self.has_fetched && self.is_crowded() {
+            return self.evict(self.swept_ms).map(|()| Progress::More);
         }
-        Ok(())
+        self.turn.release();
+        Ok(Progress::Done)
     }
 
     fn count(&mut self) {
@@ -198,7 +214,9 @@ impl Spilling {
     fn is_crowded(&self) -> bool {
         let bytes = self.operator.state_bytes() + self.disk.resident_bytes();
         let gains = self.large.is_none_or(|key| bytes > key.bytes + key.bytes / 4 || self.share.is_over_budget());
-        self.is_used && gains && self.share.is_crowded(bytes)
+        // Other keys cannot be spilled while a large one is being read, so they leave room for it beforehand.
+        let reserve = if self.large.is_some() { 0 } else { self.disk.summary.largest_key_bytes };
+        self.is_used && gains && self.share.is_crowded(bytes, reserve)
     }
 
     /// Has all that the operator holds written to the disk, where nothing is due until `seen_until_ms`, and goes on with a new one.
@@ -208,6 +226,7 @@ impl Spilling {
             self.operator.timers(&mut |hash, due_ms| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash }));
         }
         self.evicting_bytes = self.operator.state_bytes() + self.disk.resident_bytes();
+        self.has_just_evicted = true;
         self.late_rows += self.operator.late_rows();
         let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
         self.operator = (self.make)()?;
@@ -216,22 +235,15 @@ impl Spilling {
         self.disk.evict(&self.share, Evicted { tables, timers, now_ms: self.clock.now_ms() });
         Ok(())
     }
-
-    /// Answers so that the caller comes back when a reader of the snapshot has.
-    fn await_restore<T>(&mut self, answer: T) -> Result<T> {
-        self.restoring.iter_mut().for_each(Restoring::wait);
-        Ok(answer)
-    }
 }
 
 impl Operator for Spilling {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        let (hash, before) = (state.hashes().last().copied().unwrap_or(0), self.operator.state_bytes());
-        let earlier = self.large.filter(|_| self.restored_from.is_some()).map_or(0, |key| key.bytes);
-        (self.is_used, self.restored_from) = (true, Some(state.horizon.clone()));
-        self.operator.restore(state)?;
-        // What is not whole cannot be given up; it is much only where one hash has much.
-        self.large = Some(LargeKey { hash, bytes: earlier + self.operator.state_bytes().saturating_sub(before) });
+        let completes_keys = state.completes.is_some();
+        self.restore_rows(state)?;
+        if completes_keys {
+            self.incomplete = None;
+        }
         Ok(())
     }
 
@@ -241,25 +253,19 @@ impl Operator for Spilling {
     }
 
     fn make_room(&mut self) -> Result<Progress> {
-        if !self.collect()? {
-            return Ok(Progress::More);
-        }
-        self.end_restore()?;
-        self.count();
-        if self.has_fetched || !self.is_crowded() {
-            return Ok(Progress::Done);
-        }
-        self.evict(self.swept_ms).map(|()| Progress::More)
+        self.make_room_while(ScanMode::Running)
     }
 
     /// What has been spilled once is frozen on the disk, so that a snapshot has one source. Unless it has become so little that it is
     /// better off in memory.
     fn prepare_freeze(&mut self) -> Result<Progress> {
-        if self.make_room()? == Progress::More {
+        let mode = if self.has_other_columns { ScanMode::Running } else { ScanMode::Paused };
+        if self.make_room_while(mode)? == Progress::More {
             return Ok(Progress::More);
         }
-        if self.restoring.is_some() {
-            return self.await_restore(Progress::More);
+        if self.restoring.as_ref().is_some_and(Restoring::is_looking_up) || !self.can_copy_unrestored()? {
+            self.await_restore(mode);
+            return Ok(Progress::More);
         }
         if self.disk.is_empty() {
             return Ok(Progress::Done);
@@ -269,7 +275,8 @@ impl Operator for Spilling {
         }
         self.disk.start_merge(&self.share, self.clock.now_ms());
         let fits = self.share.has_room_for(self.disk.summary.disk_bytes.saturating_mul(EXPANSION));
-        if fits && !self.disk.is_merging() && !std::mem::replace(&mut self.has_fetched_all, true) {
+        let may_return = fits && self.restoring.is_none() && !self.disk.is_merging();
+        if may_return && !std::mem::replace(&mut self.has_fetched_all, true) {
             self.disk.fetch_all(&self.share);
             return Ok(Progress::More);
         }
@@ -289,7 +296,8 @@ impl Operator for Spilling {
         if let Some(restoring) = &mut self.restoring {
             let ready = restoring.fetch(&self.hashes);
             if ready == 0 {
-                return self.await_restore(0);
+                restoring.wait(ScanMode::Running);
+                return Ok(0);
             }
             self.hashes.truncate(ready);
         }
@@ -300,11 +308,13 @@ impl Operator for Spilling {
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         ready!(self.disk.poll_ready(cx));
+        ready!(self.turn.poll_ready(cx));
         self.restoring.as_mut().map_or(Poll::Ready(()), |restoring| restoring.poll_ready(cx))
     }
 
     fn forget_old(&mut self) -> Result<Progress> {
-        if self.restored_from.is_some() { Ok(Progress::Done) } else { self.operator.forget_old() }
+        let has_incomplete_keys = self.restored_from.is_some() || self.disk.summary.is_loading_key;
+        if has_incomplete_keys { Ok(Progress::Done) } else { self.operator.forget_old() }
     }
 
     fn portion(&self, batch: &Batch) -> Result<Portion> {
@@ -328,10 +338,22 @@ impl Operator for Spilling {
     }
 
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress> {
-        if self.operator.timing() == Timing::Never {
+        let has_timers = self.operator.timing() != Timing::Never;
+        // Timers need all keys. At the end of input, a snapshot may be waiting for the restore, which no later call would advance.
+        if self.restoring.is_some() && (has_timers || watermark == Watermark::MAX) {
+            if self.make_room()? == Progress::Done {
+                self.await_restore(ScanMode::Running);
+            }
+            return Ok(Progress::More);
+        }
+        if !has_timers {
             return Ok(Progress::Done);
         }
         self.sweep_to(Sweep::to_watermark(watermark, self.operator.timing()), out)
+    }
+
+    fn defers_watermarks(&self) -> bool {
+        self.restoring.is_some() && self.operator.timing() != Timing::Never
     }
 
     fn timer_ms(&self) -> Option<i64> {
@@ -355,7 +377,8 @@ impl Operator for Spilling {
         if self.make_room()? == Progress::More {
             return Ok(Progress::More);
         }
-        self.await_restore(Progress::Done)
+        self.await_restore(ScanMode::Running);
+        Ok(Progress::Done)
     }
 
     fn horizon(&self) -> Option<Horizon> {
@@ -367,12 +390,15 @@ impl Operator for Spilling {
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
-        if self.disk.is_lent() || self.restoring.is_some() || (self.is_used && !self.disk.is_empty()) {
+        if self.disk.is_lent() || self.incomplete.is_some() || (self.is_used && !self.disk.is_empty()) {
             return Err(Error::internal("a barrier came while state was on its way to the disk, or from it"));
         }
         self.has_fetched_all = false;
+        let unrestored = self.restoring.as_mut().map(|restoring| restoring.unrestored(memory)).transpose()?;
+        let has_no_base = std::mem::replace(&mut self.has_frozen_in_restore, unrestored.is_some());
+        let since = if has_no_base || unrestored.is_some() { Since::Start } else { since };
         if let Some(spilled) = self.disk.freeze(since, memory) {
-            return Ok(Frozen { tables: Vec::new(), spilled });
+            return Ok(Frozen { tables: Vec::new(), spilled, unrestored });
         }
         let knows_changes = match since {
             Since::Start => false,
@@ -380,7 +406,8 @@ impl Operator for Spilling {
             Since::SameAsLast => self.knows_changes.0,
         };
         self.knows_changes = (knows_changes, true);
-        self.operator.freeze(if knows_changes { since } else { Since::Start }, memory)
+        let frozen = self.operator.freeze(if knows_changes { since } else { Since::Start }, memory)?;
+        Ok(Frozen { unrestored, ..frozen })
     }
 
     fn state_bytes(&self) -> u64 {

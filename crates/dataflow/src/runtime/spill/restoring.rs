@@ -1,16 +1,19 @@
-//! A restore that rows do not wait for: one reader goes through the snapshot, and another looks up the keys that are wanted before the
-//! first has come to them.
+//! The readers of a lazy restore: a scan goes through the snapshot, and a lookup reads the keys that rows need before the scan has
+//! reached them.
 //!
-//! Invariant: every key comes once, whole, and before any of its rows is processed.
+//! Invariants: every key is delivered once, and completely before any of its rows is processed. Both readers deliver a bounded number
+//! of batches at a time. While one of them has delivered a part of a key, the other one waits.
 
 use std::collections::BTreeSet;
-use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use arrow_schema::SchemaRef;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::info;
-use weir_state::memory::uncounted;
+use weir_state::memory::Memory;
+use weir_state::spill::{StoredTables, UnrestoredKeys};
 use weir_state::{RestoredRows, StateReader, open_store};
 use weir_types::error::Facts;
 use weir_types::ids::OperatorUid;
@@ -19,21 +22,26 @@ use weir_types::snapshot::OperatorSnapshot;
 use weir_types::{Code, Error, Result};
 
 use super::space::{Job, SpillSpace};
+use crate::operator::Unrestored;
 
 /// Keys that are looked up at once, at most; each takes reading a block of every file.
 const KEYS_AT_ONCE: usize = 16;
-/// Batches that are read ahead: at least, and at most while they leave keys incomplete.
-const BATCHES_AHEAD: (usize, usize) = (4, 12);
+/// The scan reads at least this many batches at a time.
+const BATCHES_MIN: usize = 4;
+/// Neither reader reads more batches at a time, even if that leaves keys incomplete.
+const BATCHES_MAX: usize = 12;
 
 /// What a snapshot has of an operator.
 #[derive(Debug)]
-pub(crate) struct StoredState {
-    pub(crate) directory: String,
-    pub(crate) uid: OperatorUid,
+pub struct StoredState {
+    /// The snapshot's directory.
+    pub directory: String,
+    /// The operator.
+    pub uid: OperatorUid,
     /// Of each of its former subtasks.
-    pub(crate) parts: Vec<OperatorSnapshot>,
+    pub parts: Vec<OperatorSnapshot>,
     /// The keys that are wanted.
-    pub(crate) range: KeyRange,
+    pub range: KeyRange,
 }
 
 impl StoredState {
@@ -49,61 +57,107 @@ impl StoredState {
         blocks.filter(|block| block.hashes.overlaps(self.range)).fold(0, |rows, block| rows.saturating_add(block.rows))
     }
 
-    fn open(&self) -> Result<StateReader> {
+    fn open(&self, memory: &Memory) -> Result<(StateReader, StateReader, StoredTables)> {
         let store = open_store(&self.directory)?;
-        StateReader::open(store.as_ref(), &self.parts, self.range, &uncounted()).map_err(|error| self.blame(error))
+        let reader = || StateReader::open(store.as_ref(), &self.parts, self.range, memory);
+        Ok((reader()?, reader()?, StoredTables::open(&self.directory, &self.parts, self.range)?))
     }
 }
 
-/// A reader, with what it has read.
-type Read = (StateReader, Vec<RestoredRows>);
+/// Whether the caller wants the scan to advance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ScanMode {
+    /// It delivers whatever it has read.
+    Running,
+    /// It only completes the keys that it has begun, so that a barrier is not held up.
+    Paused,
+}
 
-/// See the module's documentation.
+/// The reader that looks up keys.
+struct Lookup {
+    reader: StateReader,
+    /// The hashes that it has not begun to read.
+    hashes: BTreeSet<u64>,
+    is_mid_key: bool,
+}
+
+impl Lookup {
+    fn read(&mut self) -> Result<Vec<RestoredRows>> {
+        let mut batches = Vec::new();
+        while batches.len() < BATCHES_MAX {
+            if !self.is_mid_key {
+                let Some(hash) = self.hashes.pop_first() else { break };
+                self.reader.seek(hash);
+            }
+            let rows = self.reader.next().transpose()?;
+            self.is_mid_key = rows.is_some();
+            batches.extend(rows);
+        }
+        Ok(batches)
+    }
+}
+
+/// The reader that has delivered a part of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reader {
+    Scan,
+    Lookup,
+}
+
+/// A lazy restore in progress.
 pub(super) struct Restoring {
     space: Arc<SpillSpace>,
     stored: Arc<StoredState>,
+    tables: StoredTables,
     started: Instant,
-    /// The reader that goes through all; none: it has.
-    ahead: Option<Job<Read>>,
-    /// All rows up to this hash have come, …
-    until: Option<u64>,
-    /// … and some of those behind it, but not all of their keys.
-    is_amid: bool,
-    /// The other reader, at rest or at work.
-    finder: Option<StateReader>,
-    finding: Option<Job<Read>>,
-    /// Hashes behind `until` that it has been asked for.
-    found: BTreeSet<u64>,
-    /// Somebody cannot go on before one of the readers has answered.
-    is_awaited: bool,
+    /// `None` once the scan has reached the end.
+    scan: Option<Job<(StateReader, Vec<RestoredRows>)>>,
+    /// All keys up to this hash have been delivered.
+    scanned_through: Option<u64>,
+    /// Exactly one of these two has the lookup's reader.
+    idle_lookup: Option<Lookup>,
+    lookup: Option<Job<(Lookup, Vec<RestoredRows>)>>,
+    /// The hashes after `scanned_through` that were given to the lookup.
+    looked_up: BTreeSet<u64>,
+    mid_key: Option<Reader>,
+    /// Set while the caller cannot proceed before a reader has delivered.
+    waiting: Option<ScanMode>,
+    /// The snapshots that wait for the end of the restore.
+    snapshots: Vec<oneshot::Sender<()>>,
 }
 
 impl Restoring {
-    /// Opens the files: what is missing is noticed at once, and nothing can be deleted under the readers.
-    pub(super) async fn open(stored: StoredState, space: &Arc<SpillSpace>) -> Result<Self> {
-        let (stored, started) = (Arc::new(stored), Instant::now());
-        let open = || {
-            let stored = Arc::clone(&stored);
-            Some(space.start(move || stored.open()))
+    /// Opens the files, so that a missing one is noticed at once. Blocks that are read ahead are counted in `memory`.
+    pub(super) async fn open(stored: StoredState, space: &Arc<SpillSpace>, memory: Memory) -> Result<Self> {
+        let started = Instant::now();
+        let stored = Arc::new(stored);
+        let shared = Arc::clone(&stored);
+        let opening = space.start(move || shared.open(&memory).map_err(|error| shared.blame(error)));
+        let (scan, reader, tables) = opening.join().await?;
+        let mut restoring = Self {
+            space: Arc::clone(space),
+            stored,
+            tables,
+            started,
+            scan: None,
+            scanned_through: None,
+            idle_lookup: Some(Lookup { reader, hashes: BTreeSet::new(), is_mid_key: false }),
+            lookup: None,
+            looked_up: BTreeSet::new(),
+            mid_key: None,
+            waiting: None,
+            snapshots: Vec::new(),
         };
-        let mut readers = Vec::new();
-        for mut job in [open(), open()] {
-            poll_fn(|cx| job.as_mut().map_or(Poll::Ready(()), |job| job.poll(cx))).await;
-            readers.extend(Job::take_if_done(&mut job)?);
-        }
-        let (ahead, until, is_amid, finding, found, is_awaited) = Default::default();
-        let (space, finder) = (Arc::clone(space), readers.pop());
-        let mut restoring = Self { space, stored, started, ahead, until, is_amid, finder, finding, found, is_awaited };
-        readers.into_iter().for_each(|reader| restoring.read_ahead(reader));
+        restoring.start_scan(scan);
         Ok(restoring)
     }
 
-    fn read_ahead(&mut self, mut reader: StateReader) {
+    fn start_scan(&mut self, mut reader: StateReader) {
         let stored = Arc::clone(&self.stored);
-        self.ahead = Some(self.space.start(move || {
+        self.scan = Some(self.space.start(move || {
             let mut read: Vec<RestoredRows> = Vec::new();
-            while read.len() < BATCHES_AHEAD.1
-                && (read.len() < BATCHES_AHEAD.0 || read.last().is_none_or(|rows| rows.completes.is_none()))
+            while read.len() < BATCHES_MAX
+                && (read.len() < BATCHES_MIN || read.last().is_none_or(|rows| rows.completes.is_none()))
                 && let Some(rows) = reader.next()
             {
                 read.push(rows.map_err(|error| stored.blame(error))?);
@@ -112,80 +166,151 @@ impl Restoring {
         }));
     }
 
-    /// What either reader has read meanwhile.
-    pub(super) fn take(&mut self) -> Result<Vec<RestoredRows>> {
-        self.is_awaited = false;
-        let mut all = Vec::new();
-        if let Some((finder, read)) = Job::take_if_done(&mut self.finding)? {
-            (self.finder, all) = (Some(finder), read);
-        }
-        let Some((reader, read)) = Job::take_if_done(&mut self.ahead)? else { return Ok(all) };
-        let completes = read.last().map_or(Some(u64::MAX), |rows| rows.completes);
-        if completes == Some(u64::MAX) {
-            let (uid, elapsed_ms) = (&self.stored.uid, self.started.elapsed().as_millis() as u64);
-            info!(uid, elapsed_ms, "state restored while rows went on");
-        } else {
-            self.read_ahead(reader);
-        }
-        for rows in read {
-            let (first, last) = (rows.hashes().first().copied(), rows.hashes().last().copied());
-            let found: Vec<u64> = self.found.range(first.unwrap_or(0)..=last.unwrap_or(0)).copied().collect();
-            all.extend(if found.is_empty() {
-                Some(rows)
-            } else {
-                rows.only(|hash| found.binary_search(&hash).is_err())?
-            });
-        }
-        self.is_amid = completes.is_none();
-        if let Some(until) = completes {
-            self.until = Some(until);
-            self.found = self.found.split_off(&until);
-        }
-        Ok(all)
+    fn start_lookup(&mut self, mut lookup: Lookup) {
+        let stored = Arc::clone(&self.stored);
+        self.lookup = Some(self.space.start(move || {
+            let read = lookup.read().map_err(|error| stored.blame(error))?;
+            Ok((lookup, read))
+        }));
     }
 
-    /// Whether some key has come in part.
-    pub(super) fn is_amid(&self) -> bool {
-        self.is_amid
+    fn may_deliver(&self, reader: Reader, mode: ScanMode) -> bool {
+        match self.mid_key {
+            Some(mid_key) => mid_key == reader,
+            None => reader == Reader::Lookup || mode == ScanMode::Running,
+        }
+    }
+
+    /// Takes the batches that the readers have ready.
+    pub(super) fn take(&mut self, mode: ScanMode) -> Result<Vec<RestoredRows>> {
+        self.waiting = None;
+        let mut batches = Vec::new();
+        if self.may_deliver(Reader::Lookup, mode) {
+            self.take_lookup(&mut batches)?;
+        }
+        if self.may_deliver(Reader::Scan, mode) {
+            self.take_scan(&mut batches)?;
+        }
+        Ok(batches)
+    }
+
+    fn take_lookup(&mut self, batches: &mut Vec<RestoredRows>) -> Result<()> {
+        let Some((lookup, read)) = Job::take_if_done(&mut self.lookup)? else { return Ok(()) };
+        batches.extend(read);
+        self.mid_key = lookup.is_mid_key.then_some(Reader::Lookup);
+        if lookup.is_mid_key || !lookup.hashes.is_empty() {
+            self.start_lookup(lookup);
+        } else {
+            self.idle_lookup = Some(lookup);
+        }
+        Ok(())
+    }
+
+    fn take_scan(&mut self, batches: &mut Vec<RestoredRows>) -> Result<()> {
+        let Some((reader, read)) = Job::take_if_done(&mut self.scan)? else { return Ok(()) };
+        let completes = read.last().map_or(Some(u64::MAX), |rows| rows.completes);
+        if completes != Some(u64::MAX) {
+            self.start_scan(reader);
+        }
+        for rows in read {
+            let first = rows.hashes().first().copied().unwrap_or(0);
+            let last = rows.hashes().last().copied().unwrap_or(0);
+            let looked_up: Vec<u64> = self.looked_up.range(first..=last).copied().collect();
+            if looked_up.is_empty() {
+                batches.push(rows);
+            } else {
+                batches.extend(rows.only(|hash| looked_up.binary_search(&hash).is_err())?);
+            }
+        }
+        self.mid_key = completes.is_none().then_some(Reader::Scan);
+        if let Some(hash) = completes {
+            self.scanned_through = Some(hash);
+            self.looked_up = self.looked_up.split_off(&hash);
+        }
+        Ok(())
+    }
+
+    /// Whether some key has been delivered in part.
+    pub(super) fn is_mid_key(&self) -> bool {
+        self.mid_key.is_some()
+    }
+
+    pub(super) fn is_looking_up(&self) -> bool {
+        self.lookup.is_some()
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.ahead.is_none() && self.finding.is_none()
+        self.scan.is_none() && self.lookup.is_none()
     }
 
-    /// The keys of how many of the first of these hashes have come. If none, some are looked up.
+    /// Ends a restore that [is done](Self::is_done).
+    pub(super) fn finish(self) {
+        let elapsed_ms = self.started.elapsed().as_millis() as u64;
+        info!(uid = self.stored.uid, elapsed_ms, "state restored while rows went on");
+        for snapshot in self.snapshots {
+            let _aborted = snapshot.send(());
+        }
+    }
+
+    /// Returns how many of the first `hashes` have been delivered. If that is none, a lookup is started.
     pub(super) fn fetch(&mut self, hashes: &[u64]) -> usize {
-        let Some(mut finder) = self.finder.take() else { return 0 };
-        let is_missing = |hash: &u64| Some(*hash) > self.until && !self.found.contains(hash);
+        let Some(mut lookup) = self.idle_lookup.take() else { return 0 };
+        let is_missing = |hash: &u64| Some(*hash) > self.scanned_through && !self.looked_up.contains(hash);
         let ready = hashes.iter().position(is_missing).unwrap_or(hashes.len());
         if ready > 0 {
-            self.finder = Some(finder);
+            self.idle_lookup = Some(lookup);
             return ready;
         }
         // The first result waits for one key alone.
-        let count = KEYS_AT_ONCE.min(1 + self.found.len());
-        let wanted: BTreeSet<u64> = hashes.iter().copied().filter(is_missing).take(count).collect();
-        self.found.extend(&wanted);
-        let stored = Arc::clone(&self.stored);
-        self.finding = Some(self.space.start(move || {
-            let mut read = Vec::new();
-            for hash in wanted {
-                finder.seek(hash);
-                read.extend(finder.by_ref().collect::<Result<Vec<_>>>().map_err(|error| stored.blame(error))?);
-            }
-            Ok((finder, read))
-        }));
+        let count = KEYS_AT_ONCE.min(1 + self.looked_up.len());
+        lookup.hashes = hashes.iter().copied().filter(is_missing).take(count).collect();
+        self.looked_up.extend(&lookup.hashes);
+        self.start_lookup(lookup);
         0
     }
 
-    /// Nothing goes on before one of the readers has answered.
-    pub(super) fn wait(&mut self) {
-        self.is_awaited = true;
+    /// See [`StoredTables::adopt_schema`].
+    pub(super) fn adopt_schema(&mut self, table: &str, current: SchemaRef) -> bool {
+        self.tables.adopt_schema(table, current)
+    }
+
+    /// The keys that have not been delivered, for a snapshot. No key may be incomplete, and no lookup in progress.
+    pub(super) fn unrestored(&mut self, memory: &Memory) -> Result<Unrestored> {
+        let first = self.scanned_through.map_or(0, |hash| hash.saturating_add(1));
+        let range = self.stored.range.common(KeyRange::new(first, u64::MAX)?);
+        let keys = range.map(|range| UnrestoredKeys {
+            tables: self.tables.clone(),
+            range,
+            restored: self.looked_up.iter().copied().collect(),
+            memory: Arc::clone(memory),
+        });
+        let (sender, restore_ended) = oneshot::channel();
+        self.snapshots.retain(|snapshot| !snapshot.is_closed());
+        self.snapshots.push(sender);
+        Ok(Unrestored { keys, restore_ended })
+    }
+
+    /// Makes [`Restoring::poll_ready`] wait until [`Restoring::take`] has something to take in this mode.
+    pub(super) fn wait(&mut self, mode: ScanMode) {
+        self.waiting = Some(mode);
     }
 
     pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut jobs = self.ahead.iter_mut().chain(&mut self.finding).peekable();
-        let goes_on = !self.is_awaited || jobs.peek().is_none() || jobs.any(|job| job.poll(cx).is_ready());
-        if goes_on { Poll::Ready(()) } else { Poll::Pending }
+        let Some(mode) = self.waiting else { return Poll::Ready(()) };
+        let mut is_pending = false;
+        if self.may_deliver(Reader::Scan, mode)
+            && let Some(scan) = &mut self.scan
+        {
+            if scan.poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            is_pending = true;
+        }
+        if self.may_deliver(Reader::Lookup, mode)
+            && let Some(lookup) = &mut self.lookup
+        {
+            return lookup.poll(cx);
+        }
+        if is_pending { Poll::Pending } else { Poll::Ready(()) }
     }
 }

@@ -2,14 +2,16 @@
 //!
 //! Nobody tells an operator to give up its memory. Each looks whether all hold too much, and does so if it is one of the large ones.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use futures::future::{MaybeDone, maybe_done};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
 use weir_state::spill::{Limits, SpillDisk};
 use weir_types::{Error, Result};
@@ -20,6 +22,10 @@ use crate::runtime::memory::MemoryBudget;
 const MERGES_MAX: usize = 4;
 /// Less memory than this is not worth dividing.
 const BYTES_MIN: u64 = 256 << 10;
+/// The most that is read from the disk in one step. It is not counted, and is in memory twice while it is decoded.
+const LOAD_BYTES_MAX: u64 = 16 << 20;
+/// The longest wait for a [`LargeKeyTurn`]. Its holder may be backpressured by the operator that waits.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Fewer rows are restored in a blink.
 const ROWS_AT_ONCE: u64 = 250_000;
 
@@ -31,6 +37,8 @@ pub struct SpillSpace {
     pub disk: Arc<SpillDisk>,
     threads: Handle,
     merges: Arc<Semaphore>,
+    /// See [`LargeKeyTurn`].
+    large_keys: Arc<Semaphore>,
     /// Bytes of memory that all hold, how many they are, and how many of them have state on the disk.
     held: AtomicU64,
     holders: AtomicU64,
@@ -42,7 +50,9 @@ impl SpillSpace {
     /// a runtime.
     pub fn new(memory: u64, disk: Arc<SpillDisk>, threads: Handle) -> Self {
         let (held, holders, spilled) = Default::default();
-        Self { memory, disk, threads, merges: Arc::new(Semaphore::new(MERGES_MAX)), held, holders, spilled }
+        let merges = Arc::new(Semaphore::new(MERGES_MAX));
+        let large_keys = Arc::new(Semaphore::new(1));
+        Self { memory, disk, threads, merges, large_keys, held, holders, spilled }
     }
 
     pub(super) fn start<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Job<T> {
@@ -67,6 +77,12 @@ impl<T> Job<T> {
         Pin::new(&mut self.0).poll(cx)
     }
 
+    /// Waits for the job's result.
+    pub(super) async fn join(mut self) -> Result<T> {
+        poll_fn(|cx| self.poll(cx)).await;
+        Self::take_if_done(&mut Some(self))?.ok_or_else(|| Error::internal("work on spilled state has no result"))
+    }
+
     /// Takes away a job that has ended, and answers what has come of it.
     pub(super) fn take_if_done(job: &mut Option<Self>) -> Result<Option<T>> {
         let done = job.take_if(|job| job.poll(&mut Context::from_waker(Waker::noop())).is_ready());
@@ -77,6 +93,44 @@ impl<T> Job<T> {
 
 fn cut_short(error: tokio::task::JoinError) -> Error {
     Error::internal("work on spilled state was cut short").with_detail(error.to_string())
+}
+
+/// The right to restore a key that takes much of the budget, which one operator of a TaskManager has at a time.
+#[derive(Default)]
+pub(super) struct LargeKeyTurn {
+    request: Option<Job<Option<OwnedSemaphorePermit>>>,
+    /// Set once the operator may proceed. The permit is missing if the wait has timed out.
+    grant: Option<Option<OwnedSemaphorePermit>>,
+}
+
+impl LargeKeyTurn {
+    /// Returns whether the operator has the turn, and asks for it if not.
+    pub(super) fn acquire(&mut self, space: &SpillSpace) -> bool {
+        if self.grant.is_none() && self.request.is_none() {
+            let large_keys = Arc::clone(&space.large_keys);
+            self.request = Some(Job(maybe_done(space.threads.spawn(async move {
+                let permit = tokio::time::timeout(TURN_TIMEOUT, large_keys.acquire_owned()).await;
+                Ok(permit.ok().and_then(|permit| permit.ok()))
+            }))));
+        }
+        self.grant.is_some()
+    }
+
+    /// Whether the turn was asked for and has not come yet.
+    pub(super) fn is_waiting(&mut self) -> Result<bool> {
+        if let Some(permit) = Job::take_if_done(&mut self.request)? {
+            self.grant = Some(permit);
+        }
+        Ok(self.request.is_some())
+    }
+
+    pub(super) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.request.as_mut().map_or(Poll::Ready(()), |request| request.poll(cx))
+    }
+
+    pub(super) fn release(&mut self) {
+        self.grant = None;
+    }
 }
 
 /// One operator's part of a [`SpillSpace`].
@@ -116,12 +170,13 @@ impl Share {
         (held, self.memory().min(left).max(self.memory() / 16))
     }
 
-    /// Whether an operator that can give up so many bytes has to. A large one does while there is room left to sort them.
-    pub(super) fn is_crowded(&self, bytes: u64) -> bool {
+    /// Whether an operator that can give up so many bytes has to, if `reserve` bytes are to stay free. A large one does while there is
+    /// room left to sort them.
+    pub(super) fn is_crowded(&self, bytes: u64, reserve: u64) -> bool {
         let (held, room) = self.held_and_room();
         let mean = || held / self.space.holders.load(Relaxed).max(1);
         // Snapshots of spilled state hold next to nothing; those of this state would be declined one after the other.
-        let is_tight = held > room / 8 * 7 || self.budget.is_crowded();
+        let is_tight = held.saturating_add(reserve) > room / 8 * 7 || self.budget.is_crowded();
         is_tight && (bytes >= room / 4 || (held > room && bytes >= mean() / 2))
     }
 
@@ -136,6 +191,15 @@ impl Share {
         bytes < room.saturating_sub(held) / 2
     }
 
+    /// Whether a key of this size needs a [`LargeKeyTurn`].
+    pub(super) fn is_large_key(&self, bytes: u64) -> bool {
+        bytes > (self.budget.limit() / 8).max(LOAD_BYTES_MAX)
+    }
+
+    pub(super) fn budget_limit(&self) -> u64 {
+        self.budget.limit()
+    }
+
     /// Whether the TaskManager holds more than it may at all.
     pub(super) fn is_over_budget(&self) -> bool {
         self.budget.used() > self.budget.limit()
@@ -146,7 +210,11 @@ impl Share {
         let others = self.space.spilled.load(Relaxed).saturating_sub(self.is_spilled.into());
         let each = self.memory() / (others + 1);
         let bytes = |bytes: u64| usize::try_from(bytes.max(BYTES_MIN)).unwrap_or(usize::MAX);
-        Limits { index: bytes(each / 3 / tables as u64), load: bytes(each / 32), key: bytes(self.budget.limit()) }
+        Limits {
+            index: bytes(each / 3 / tables as u64),
+            load: bytes((each / 32).min(LOAD_BYTES_MAX)),
+            key: bytes(self.budget.limit()),
+        }
     }
 
     /// Whether so many rows take long to restore, or more memory than there is.

@@ -18,6 +18,7 @@ use weir_types::graph::{Exchange, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorId;
 use weir_types::{Error, Result};
 
+use super::deferred_watermark::DeferredWatermark;
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
@@ -34,7 +35,7 @@ use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
 use crate::runtime::input_gate::InputGate;
 use crate::runtime::late::Borders;
-use crate::runtime::memory::MemoryBudget;
+use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{ReaderRules, SourceReader};
 use crate::runtime::spill::{Make, Spilling, StoredState};
@@ -99,6 +100,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         triggers: std::collections::VecDeque::new(),
         phase: Phase::Reading,
         rows_in: 0,
+        deferred_watermark: DeferredWatermark::default(),
     })
 }
 
@@ -260,9 +262,15 @@ impl<'a> Builder<'a> {
                 let mut spilling = Spilling::new(first, make, self.plan.key_range, space, self.memory);
                 // A copy that turns out to be damaged could not be passed over any more.
                 if let Some(stored) =
-                    stored.take_if(|stored| !self.copies.is_on() && spilling.can_begin_without(stored))
+                    stored.take_if(|stored| !self.copies.is_on() && spilling.can_restore_lazily(stored))
                 {
-                    spilling.restore_meanwhile(stored).await.map_err(|error| named(&operator.name, error))?;
+                    let horizon = Horizon::restored(&stored.parts, stored.range);
+                    let watermark = Watermark(horizon.least_ms());
+                    let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);
+                    spilling.restore_lazily(stored, read_ahead).await.map_err(|error| named(&operator.name, error))?;
+                    let mut node = node(Box::new(spilling));
+                    node.restored(horizon, watermark)?;
+                    return Ok(node);
                 }
                 node(Box::new(spilling))
             }
@@ -312,6 +320,7 @@ impl<'a> Builder<'a> {
         let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));
         read.map_err(|error| named(&operator.name, error))?;
         node.restored(horizon, watermark)?;
+        node.make_room().await?;
         info!(
             subtask = %self.plan.id, operator = operator.name, state_bytes = node.state_bytes(),
             elapsed_ms = started.elapsed().as_millis() as u64, "state restored"

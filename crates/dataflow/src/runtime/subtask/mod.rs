@@ -14,6 +14,7 @@
 //!   source sends it, so the end of input alone fires nothing.
 
 mod build;
+mod deferred_watermark;
 mod keyed;
 mod lineage;
 mod run;
@@ -44,6 +45,7 @@ use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
+use deferred_watermark::DeferredWatermark;
 pub use keyed::maker as keyed_maker;
 use snapshot::Snapshots;
 
@@ -135,6 +137,7 @@ pub struct Subtask {
     triggers: VecDeque<Barrier>,
     phase: Phase,
     rows_in: u64,
+    deferred_watermark: DeferredWatermark,
 }
 
 /// Where a chain's rows come from.

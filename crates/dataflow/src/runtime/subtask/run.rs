@@ -187,7 +187,7 @@ impl Subtask {
 
     /// Takes the first step of the work that waits.
     fn step(&mut self, now: Instant) -> Result<Turn> {
-        let Some(work) = self.work.pop_front() else { return Ok(Turn::On) };
+        let Some(work) = self.deferred_watermark.next_work(&mut self.work, &self.chain) else { return Ok(Turn::On) };
         match work {
             Work::Rows { input, batch, passed } => self.process(input, batch, passed, now)?,
             Work::Join(batches, passed) => self.process(0, Batch::concat(&batches)?, passed, now)?,
@@ -218,6 +218,7 @@ impl Subtask {
             }
             Work::End => return Ok(Turn::Finish),
         }
+        self.deferred_watermark.release(&mut self.work, &self.chain);
         Ok(Turn::On)
     }
 

@@ -36,7 +36,7 @@ use weir_types::{Code, Error, Result};
 
 use super::SubtaskEvent;
 use super::lineage::{ChainRuns, Lineage};
-use crate::operator::{Frozen, Settled};
+use crate::operator::{Frozen, Settled, Unrestored};
 use crate::runtime::chain::FrozenOperator;
 use crate::runtime::grants::{SnapshotGrants, Writer};
 use crate::runtime::input_gate::AlignedBarrier;
@@ -308,13 +308,28 @@ impl Part {
         Ok((OperatorSnapshot { uid, watermark_ms: watermark.0, released, files, splits, prepared }, runs))
     }
 
+    /// Writes an operator's state, including the keys that a lazy restore has not reached. Returns the files that the snapshot consists of.
+    async fn write_files(&self, place: usize, mut state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
+        let unrestored = state.unrestored.take();
+        let (mut files, runs) = self.write_tables(place, state, draft).await?;
+        if let Some(Unrestored { keys, restore_ended }) = unrestored {
+            if let Some(keys) = keys {
+                let prefix = state_file_prefix(&self.subtask, place);
+                let prefix = if self.base.is_some() { shared_path(&self.barrier.snapshot, &prefix) } else { prefix };
+                files.extend(draft.write(move |store, wanted| keys.write(store, &prefix, wanted)).await?);
+            }
+            restore_ended.await.map_err(|_| Error::new(Code::Cancelled, "the subtask ended before it was restored"))?;
+        }
+        Ok((files, runs))
+    }
+
     /// Writes tables on the files thread: what of them has changed, or all. Answers the files that the snapshot consists of.
-    async fn write_files(&self, place: usize, state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
+    async fn write_tables(&self, place: usize, state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
         if state.is_empty() {
             return Ok(Default::default());
         }
         // An operator's tables are all in memory, or all on the disk.
-        let Frozen { tables, spilled } = state;
+        let Frozen { tables, spilled, .. } = state;
         let prefix = state_file_prefix(&self.subtask, place);
         let damage = self.damage.clone();
         let Some(base) = &self.base else {

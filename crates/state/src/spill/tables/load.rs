@@ -1,4 +1,6 @@
 //! Bringing keys back: those of a batch, those whose time has come, or all.
+//!
+//! A key that exceeds [`Limits::load`] comes in steps of that size, so it is never in memory twice.
 
 use std::ops::Range;
 
@@ -7,12 +9,11 @@ use hashbrown::HashSet;
 use weir_types::{Code, Error, Result};
 
 use super::{Limits, SpilledTables};
-use crate::format::schema::GROUPS;
 use crate::snapshot::horizon::Horizon;
 use crate::snapshot::restore::RestoredRows;
 use crate::spill::merge::visit;
-use crate::spill::rows::Decoder;
-use crate::spill::run::ENTRY_BYTES;
+use crate::spill::rows::{Decoder, restore_order};
+use crate::spill::run::{ENTRY_BYTES, Scan};
 
 /// Keys that are looked for at once, at most.
 pub(super) const KEYS_MAX: usize = 8192;
@@ -26,7 +27,7 @@ pub struct Loaded {
     pub keys: u64,
     /// How much of it.
     pub read_bytes: u64,
-    /// The hash of a key that came alone, as it has more than several may have together.
+    /// The hash of the key that the rows belong to, if it exceeds [`Limits::load`].
     pub large: Option<u64>,
 }
 
@@ -45,6 +46,51 @@ struct Found {
     rows: Vec<u8>,
 }
 
+/// The result of looking for some hashes.
+enum Lookup {
+    /// The entries of the first `keys` hashes.
+    Complete { keys: usize, found: Found },
+    /// The first hash alone has too much to be read at once.
+    Large { hash: u64, due_ms: Option<i64> },
+}
+
+/// Reads the entries of one large key, a few at a time.
+#[derive(Debug)]
+pub(super) struct KeyReader {
+    hash: u64,
+    /// The runs that may have further entries, the newest last.
+    scans: Vec<Scan>,
+    /// Whether older runs add to the entries of a newer one that does not replace them.
+    spans_runs: bool,
+    /// Bytes of the rows that have been read.
+    bytes: usize,
+}
+
+impl KeyReader {
+    /// Adds the next entries to `found` until it has `bytes_max` bytes. Returns whether more follow.
+    fn read(&mut self, found: &mut Found, bytes_max: usize) -> Result<bool> {
+        while let Some(scan) = self.scans.last_mut() {
+            let Some(hash) = scan.peek()?.filter(|hash| *hash <= self.hash) else {
+                self.scans.pop();
+                continue;
+            };
+            if hash == self.hash && found.rows.len() >= bytes_max {
+                return Ok(true);
+            }
+            let entry = scan.take()?;
+            if hash == self.hash {
+                found.add(hash, entry.due_ms, entry.rows);
+                self.bytes += entry.rows.len();
+                if entry.replaces || !self.spans_runs {
+                    let older = self.scans.len() - 1;
+                    self.scans.drain(..older);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
 impl SpilledTables {
     /// Whether the disk has to be read before the operator may work on a key. If not, it is resident from now on.
     #[inline]
@@ -60,7 +106,8 @@ impl SpilledTables {
         may_be_there
     }
 
-    /// Brings back the first of these missing keys, and as many of those behind it as fit. Blocks.
+    /// Brings back the first of these missing keys, and as many of those behind it as fit. If the first key is large, [`SpilledTables::load_more`]
+    /// has to follow. Blocks.
     ///
     /// # Errors
     /// `IO`; `RESOURCE_EXHAUSTED` if the first one alone does not fit.
@@ -68,9 +115,53 @@ impl SpilledTables {
         let mut seen = HashSet::with_capacity(hashes.len());
         let hashes: Vec<u64> = hashes.iter().copied().filter(|hash| seen.insert(*hash)).collect();
         let mut loaded = Loaded::default();
-        let (count, found) = self.find_some(&hashes, limits, &mut loaded)?;
-        self.resident.extend(&hashes[..count]);
+        match self.find_some(&hashes, limits, &mut loaded)? {
+            Lookup::Complete { keys, found } => {
+                self.resident.extend(&hashes[..keys]);
+                self.take(&found, loaded)
+            }
+            Lookup::Large { hash, .. } => self.load_large(hash, limits, loaded),
+        }
+    }
+
+    /// Whether the operator has only a part of a large key. Until it has the rest, only [`SpilledTables::load_more`] may be called.
+    pub fn is_loading_key(&self) -> bool {
+        self.loading.is_some()
+    }
+
+    /// Brings back the next part of the large key that is being loaded, if there is one. Blocks.
+    ///
+    /// # Errors
+    /// As [`SpilledTables::load`].
+    pub fn load_more(&mut self, limits: Limits) -> Result<Loaded> {
+        match self.loading.take() {
+            Some(reader) => self.load_part(reader, limits, Loaded::default()),
+            None => Ok(Loaded::default()),
+        }
+    }
+
+    fn load_large(&mut self, hash: u64, limits: Limits, loaded: Loaded) -> Result<Loaded> {
+        self.resident.insert(hash);
+        let runs = self.runs.iter().filter(|run| run.filter.may_have(hash));
+        let scans = runs.filter_map(|run| run.scan_around(hash)).collect();
+        self.load_part(KeyReader { hash, scans, spans_runs: self.spans_runs(hash), bytes: 0 }, limits, loaded)
+    }
+
+    fn load_part(&mut self, mut reader: KeyReader, limits: Limits, mut loaded: Loaded) -> Result<Loaded> {
+        let mut found = Found::default();
+        let has_more = reader.read(&mut found, limits.load)?;
+        if reader.bytes > limits.key {
+            return Err(key_too_large(reader.hash, limits.key as u64));
+        }
+        loaded.large = Some(reader.hash);
+        loaded.read_bytes += found.rows.len() as u64;
+        self.loading = has_more.then_some(reader);
         self.take(&found, loaded)
+    }
+
+    /// Whether older runs may have rows of `hash` that add to those of the newest run that has any.
+    fn spans_runs(&self, hash: u64) -> bool {
+        self.layout.appends || self.split.contains(&hash)
     }
 
     /// When the next key on the disk may have to be looked at.
@@ -100,11 +191,19 @@ impl SpilledTables {
         }
         let hashes: Vec<u64> = self.due.iter().rev().copied().collect();
         let mut loaded = Loaded::default();
-        let (count, mut found) = self.find_some(&hashes, limits, &mut loaded)?;
-        self.due.truncate(hashes.len() - count);
-        found.entries.retain(|(_, due_ms, _)| due_ms.is_some_and(|due_ms| due_ms <= until_ms));
-        self.resident.extend(found.entries.iter().map(|(hash, ..)| *hash));
-        self.take(&found, loaded)
+        let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= until_ms);
+        match self.find_some(&hashes, limits, &mut loaded)? {
+            Lookup::Complete { keys, mut found } => {
+                self.due.truncate(hashes.len() - keys);
+                found.entries.retain(|(_, due_ms, _)| is_due(*due_ms));
+                self.resident.extend(found.entries.iter().map(|(hash, ..)| *hash));
+                self.take(&found, loaded)
+            }
+            Lookup::Large { hash, due_ms } => {
+                self.due.pop();
+                if is_due(due_ms) { self.load_large(hash, limits, loaded) } else { Ok(loaded) }
+            }
+        }
     }
 
     /// Brings back everything, while the operator has nothing; the disk is free then. Blocks.
@@ -123,23 +222,21 @@ impl SpilledTables {
         loaded
     }
 
-    /// The entries of as many of the first hashes as fit, and how many these are.
-    fn find_some(&mut self, hashes: &[u64], limits: Limits, loaded: &mut Loaded) -> Result<(usize, Found)> {
+    /// The entries of as many of the first hashes as fit.
+    fn find_some(&mut self, hashes: &[u64], limits: Limits, loaded: &mut Loaded) -> Result<Lookup> {
         loop {
             let mut some = hashes[..hashes.len().min(self.keys_at_once)].to_vec();
             some.sort_unstable();
-            let bytes_max = if some.len() == 1 { limits.key } else { limits.load };
-            let found = self.find(&some, bytes_max, &mut loaded.read_bytes)?;
-            if found.rows.len() <= bytes_max {
+            let found = self.find(&some, limits.load, &mut loaded.read_bytes)?;
+            loaded.keys = some.len() as u64;
+            if found.rows.len() <= limits.load {
                 if found.rows.len() <= limits.load / 4 {
                     self.keys_at_once = KEYS_MAX.min(2 * self.keys_at_once);
                 }
-                loaded.keys = some.len() as u64;
-                loaded.large = some.first().copied().filter(|_| found.rows.len() > limits.load);
-                return Ok((some.len(), found));
+                return Ok(Lookup::Complete { keys: some.len(), found });
             }
             if let [hash] = some[..] {
-                return Err(key_too_large(hash, bytes_max as u64));
+                return Ok(Lookup::Large { hash, due_ms: found.entries.first().and_then(|(_, due_ms, _)| *due_ms) });
             }
             self.keys_at_once = some.len().div_ceil(4);
         }
@@ -152,7 +249,7 @@ impl SpilledTables {
             asked.clear();
             asked.extend(open.iter().copied().filter(|hash| run.filter.may_have(*hash)));
             *read_bytes += run.find(&asked, &mut |entry| {
-                if entry.replaces || !self.layout.appends {
+                if entry.replaces || !self.spans_runs(entry.hash) {
                     closed.push(entry.hash);
                 }
                 found.add(entry.hash, entry.due_ms, entry.rows);
@@ -162,6 +259,7 @@ impl SpilledTables {
                 break;
             }
             closed.sort_unstable();
+            closed.dedup();
             let mut closed = closed.drain(..).peekable();
             open.retain(|hash| closed.next_if_eq(hash).is_none());
         }
@@ -179,13 +277,8 @@ impl SpilledTables {
             decoder.add(*hash, &found.rows[rows.clone()], &mut emit)?;
         }
         decoder.finish(&mut emit)?;
-        loaded.batches.sort_by(|(one, _), (other, _)| (one != GROUPS, one).cmp(&(other != GROUPS, other)));
-        let mut hashes: Vec<u64> = found.entries.iter().map(|(hash, ..)| *hash).collect();
-        if self.layout.appends {
-            hashes.sort_unstable();
-            hashes.dedup();
-        }
-        self.replaced.extend(hashes);
+        loaded.batches.sort_by(|(one, _), (other, _)| restore_order(one).cmp(&restore_order(other)));
+        self.replaced.extend(found.entries.iter().map(|(hash, ..)| *hash));
         self.replaced_bytes += (found.rows.len() + found.entries.len() * ENTRY_BYTES) as u64;
         Ok(loaded)
     }

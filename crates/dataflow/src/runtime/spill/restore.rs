@@ -1,0 +1,140 @@
+//! How the rows of a snapshot get into an operator that spills, before its first row or [lazily](super::restoring).
+//!
+//! Any state that an operator could run with can be restored:
+//!
+//! - A join can hold a key that exceeds the budget, because it adds rows without reading the key. It is spilled in the middle of a key.
+//! - Any other operator has had each key in memory as a whole. It is spilled between keys, and the key that is being restored counts as
+//!   spillable. Only one operator at a time restores a large key, because the job need not have held two of them at once.
+
+use weir_state::memory::{Memory, uncounted};
+use weir_state::spill::key_too_large;
+use weir_state::{Horizon, RestoredRows, Since};
+use weir_types::Result;
+
+use super::Spilling;
+use super::restoring::{Restoring, ScanMode, StoredState};
+use crate::operator::{Progress, Timing};
+
+/// A key can outgrow the budget by one batch and then be spilled for good, without failing its job.
+const KEY_EXCESS_MAX: u64 = 64 << 20;
+
+/// Keys of which only some rows have been restored.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct IncompleteKeys {
+    /// The hash of the last row. It is the only one whose rows of one table can be incomplete.
+    last_hash: u64,
+    /// Bytes that the operator holds of them.
+    bytes: u64,
+}
+
+impl Spilling {
+    /// Whether a lazy restore is possible and worthwhile. Timers of processing time are due at once, and need all keys. After the end
+    /// of event time, operators drop a part of the snapshot, which therefore cannot be copied into the next one.
+    pub(crate) fn can_restore_lazily(&self, stored: &StoredState) -> bool {
+        let is_possible = match self.operator.timing() {
+            Timing::Never => true,
+            Timing::EventTime => !Horizon::restored(&stored.parts, stored.range).ended(),
+            Timing::Clock | Timing::ClockOrEnd => false,
+        };
+        is_possible && self.share.are_many(stored.rows())
+    }
+
+    /// Begins to restore state while rows are processed. Blocks that are read ahead are counted in `memory`.
+    ///
+    /// # Errors
+    /// `NOT_FOUND` or `CORRUPT` for a file of the snapshot.
+    pub async fn restore_lazily(&mut self, stored: StoredState, memory: Memory) -> Result<()> {
+        self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
+        self.restoring = Some(Restoring::open(stored, &self.share.space, memory).await?);
+        self.end_restore()
+    }
+
+    /// Passes rows of a snapshot to the operator.
+    pub(super) fn restore_rows(&mut self, rows: RestoredRows) -> Result<()> {
+        let last_hash = rows.hashes().last().copied().unwrap_or(0);
+        let before = self.operator.state_bytes();
+        self.is_used = true;
+        self.restored_from = Some(rows.horizon.clone());
+        self.operator.restore(rows)?;
+        let incomplete = self.incomplete.get_or_insert_default();
+        incomplete.last_hash = last_hash;
+        incomplete.bytes += self.operator.state_bytes().saturating_sub(before);
+        let limit = self.share.budget_limit();
+        if incomplete.bytes > limit.saturating_add(KEY_EXCESS_MAX) && !self.can_split_keys() {
+            return Err(key_too_large(last_hash, limit));
+        }
+        Ok(())
+    }
+
+    /// Passes on the rows that the readers of a lazy restore have ready.
+    pub(super) fn collect_restored(&mut self, mode: ScanMode) -> Result<()> {
+        let Some(restoring) = &mut self.restoring else { return Ok(()) };
+        let batches = restoring.take(mode)?;
+        let is_mid_key = restoring.is_mid_key();
+        batches.into_iter().try_for_each(|rows| self.restore_rows(rows))?;
+        if is_mid_key {
+            // The scan can be in the middle of a key that the lookup has delivered already.
+            self.incomplete.get_or_insert_default();
+        } else {
+            self.incomplete = None;
+        }
+        if let Some(restoring) = self.restoring.take_if(|restoring| restoring.is_done()) {
+            restoring.finish();
+        }
+        Ok(())
+    }
+
+    fn can_split_keys(&self) -> bool {
+        self.operator.input_tables().is_some()
+    }
+
+    /// [`Spilling::make_room_while`] for the time in which keys are incomplete.
+    pub(super) fn make_room_mid_key(&mut self, keys: IncompleteKeys, mode: ScanMode) -> Result<Progress> {
+        self.count();
+        if self.can_split_keys() {
+            if self.is_crowded() {
+                self.disk.split_key(keys.last_hash);
+                self.incomplete = Some(IncompleteKeys { bytes: 0, ..keys });
+                return self.evict(self.swept_ms).map(|()| Progress::More);
+            }
+        } else if self.share.is_large_key(keys.bytes) && !self.turn.acquire(&self.share.space) {
+            return Ok(Progress::More);
+        }
+        // A lazy restore brings the rest by itself. Otherwise the caller does.
+        let Some(restoring) = &mut self.restoring else { return Ok(Progress::Done) };
+        restoring.wait(mode);
+        Ok(Progress::More)
+    }
+
+    /// Tells the operator that the keys are complete that it has received from a snapshot.
+    pub(super) fn end_restore(&mut self) -> Result<()> {
+        self.incomplete = None;
+        if let Some(horizon) = self.restored_from.take() {
+            self.operator.restored(horizon.clone())?;
+            self.horizon = self.operator.released().unwrap_or(horizon).going_on();
+            self.count();
+        }
+        Ok(())
+    }
+
+    /// Makes the caller wait for the next rows of a lazy restore, if one is in progress.
+    pub(super) fn await_restore(&mut self, mode: ScanMode) {
+        if let Some(restoring) = &mut self.restoring {
+            restoring.wait(mode);
+        }
+    }
+
+    /// Whether a snapshot can copy the keys that are not restored yet. If not, its barrier waits for the end of the restore.
+    pub(super) fn can_copy_unrestored(&mut self) -> Result<bool> {
+        let Some(restoring) = &mut self.restoring else { return Ok(true) };
+        if self.has_other_columns {
+            return Ok(false);
+        }
+        // No checkpoint builds on state that was frozen during a restore, so this loses no record of changes.
+        let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        let in_memory = tables.iter().map(|table| (table.name().to_owned(), table.schema()));
+        let mut schemas = in_memory.chain(self.disk.schemas());
+        self.has_other_columns = !schemas.all(|(table, schema)| restoring.adopt_schema(&table, schema));
+        Ok(!self.has_other_columns)
+    }
+}
