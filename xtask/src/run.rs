@@ -108,6 +108,16 @@ pub(crate) fn random(arguments: &[String]) -> Result<()> {
     succeed(cargo().args(arguments).env("WEIR_RANDOM_QUERIES", queries).env("WEIR_RANDOM_SEED", seed))
 }
 
+/// Runs the long form of the test that memory, disk and checkpoints of every stateful operator level off.
+pub(crate) fn steady(arguments: &[String]) -> Result<()> {
+    let checkpoints = count(arguments)?;
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
+    let seed = std::env::var("WEIR_STEADY_SEED").unwrap_or_else(|_| now.to_string());
+    println!("with seed {seed}");
+    let arguments = ["test", "--workspace", "--locked", "--test", "state", "steady_state"];
+    succeed(cargo().args(arguments).env("WEIR_STEADY_CHECKPOINTS", checkpoints).env("WEIR_STEADY_SEED", seed))
+}
+
 /// Lets Flink answer the cases of sql-tests anew, and writes its answers into their files.
 pub(crate) fn flink(arguments: &[String]) -> Result<()> {
     let Some((directory, wanted)) = arguments.split_first() else {

@@ -14,7 +14,6 @@ mod nexmark;
 mod processes;
 mod scripts;
 mod settled;
-mod spilled;
 mod statements;
 mod tables;
 mod tpc;
