@@ -233,7 +233,7 @@ mod tests {
         ends.add(5, 9);
         assert_eq!(ends.take(4, 3), None);
         assert_eq!(ends.take(10, 3), Some(vec![(5, 9), (10, 3), (10, 4)]));
-        assert_eq!(ends.bytes(), 12);
+        assert_eq!(ends.bytes(), timer_map_bytes(1, 3));
         assert_eq!(ends.take(10, 5), Some(vec![(10, 0), (10, 1), (10, 2)]));
         assert_eq!(ends.take(i64::MAX, 3), None);
     }
