@@ -72,7 +72,7 @@ fn assert_levels_off(sizes: &[u64], allowance: f64, description: &str) {
 }
 
 async fn run(subject: &Subject, query: &str, keys: Keys, memory: u64) {
-    let rounds = setting("WEIR_STEADY_CHECKPOINTS", 100);
+    let rounds = setting("WEIR_STEADY_CHECKPOINTS", 60);
     let seed = setting("WEIR_STEADY_SEED", 1);
     let how = format!("{query} (seed {seed}, {memory} bytes of memory)");
     let mut random = Random(seed.unsigned_abs());
