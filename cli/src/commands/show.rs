@@ -157,12 +157,13 @@ fn chain_name(name: &str) -> String {
     }
 }
 
-/// Formats the problems that the sources of running subtasks report.
+/// Formats the problems that sources report. An outage matters only while its subtask runs, but lost rows remain lost.
 fn warnings_text(chains: &[pb::Chain]) -> String {
     let mut text = String::new();
-    let running = chains.iter().flat_map(|chain| &chain.subtasks).filter(|subtask| subtask.state == "RUNNING");
-    for subtask in running {
-        for warning in &subtask.warnings {
+    for subtask in chains.iter().flat_map(|chain| &chain.subtasks) {
+        let is_outage = |code: &str| weir_types::Code::parse(code).is_some_and(weir_types::Code::is_retryable);
+        for warning in subtask.warnings.iter().filter(|warning| subtask.state == "RUNNING" || !is_outage(&warning.code))
+        {
             text += &format!("\nWarning of subtask {}: {}: {}\n", subtask.index, warning.code, warning.message);
             text.extend(warning.detail.iter().map(|detail| format!("Detail: {detail}\n")));
             text.extend(warning.hint.iter().map(|hint| format!("Hint: {hint}\n")));
@@ -310,7 +311,17 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_shown_while_their_subtask_runs() {
+    fn a_warning_of_lost_rows_is_shown_after_its_subtask_has_ended() {
+        let warnings = vec![(&Error::new(weir_types::Code::MalformedRecord, "records were skipped")).into()];
+        let subtasks = vec![pb::Subtask { state: "FINISHED".to_owned(), warnings, ..pb::Subtask::default() }];
+        assert_eq!(
+            warnings_text(&[pb::Chain { subtasks, ..pb::Chain::default() }]),
+            "\nWarning of subtask 0: MALFORMED_RECORD: records were skipped\n"
+        );
+    }
+
+    #[test]
+    fn an_outage_is_shown_while_its_subtask_runs() {
         let shown = |state: &str| {
             let warning = Error::unavailable("table t cannot fetch t-0").with_detail("no route");
             let warnings = vec![(&warning).into()];

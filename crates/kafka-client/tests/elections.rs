@@ -11,14 +11,15 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use kafka_protocol::messages::{
-    ApiKey, ApiVersionsResponse, FetchRequest, FetchResponse, FindCoordinatorResponse, MetadataResponse,
-    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchResponse, OffsetForLeaderEpochRequest,
+    ApiKey, ApiVersionsResponse, FetchRequest, FetchResponse, FindCoordinatorResponse, ListOffsetsResponse,
+    MetadataResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes, decode_request_header_from_buffer};
@@ -111,6 +112,11 @@ impl Brokers {
             ApiKey::OffsetForLeaderEpoch => view
                 .epoch_end(&OffsetForLeaderEpochRequest::decode(&mut request, version).unwrap())
                 .encode(&mut out, version),
+            ApiKey::ListOffsets => {
+                let earliest = ListOffsetsPartitionResponse::default().with_offset(0);
+                let topic = ListOffsetsTopicResponse::default().with_name(topic_name()).with_partitions(vec![earliest]);
+                ListOffsetsResponse::default().with_topics(vec![topic]).encode(&mut out, version)
+            }
             ApiKey::FindCoordinator => FindCoordinatorResponse::default()
                 .with_host(StrBytes::from_static_str("127.0.0.1"))
                 .with_port(self.ports[0].into())
@@ -134,6 +140,7 @@ impl Brokers {
                 let keys = [
                     ApiKey::Metadata,
                     ApiKey::Fetch,
+                    ApiKey::ListOffsets,
                     ApiKey::OffsetForLeaderEpoch,
                     ApiKey::FindCoordinator,
                     ApiKey::OffsetCommit,
@@ -192,6 +199,8 @@ impl View {
             data.error_code = ResponseError::UnknownTopicId.code();
         } else if wanted.current_leader_epoch != self.epoch {
             data.error_code = ResponseError::FencedLeaderEpoch.code();
+        } else if wanted.fetch_offset > self.log.len() as i64 {
+            data.error_code = ResponseError::OffsetOutOfRange.code();
         } else {
             let mut batches = BytesMut::new();
             let records = self.log.iter().enumerate().skip(wanted.fetch_offset as usize);
@@ -379,4 +388,12 @@ async fn a_new_client_ignores_a_bootstrap_broker_that_the_cluster_has_fenced() {
         client.describe(&["t"]).await.unwrap();
         assert_eq!(client.leader_epoch(&TopicPartition::new("t", 0)), Some(1));
     }
+}
+
+#[tokio::test]
+async fn an_offset_beyond_the_log_of_a_deposed_leader_is_read_from_the_new_one() {
+    let brokers = Brokers::start(View::initial()).await;
+    brokers.views.lock()[1] = View { fenced: Some(0), ..View::elected(4) };
+    let (values, _) = read(&mut brokers.reader(Position::at(5)), 2).await.unwrap();
+    assert_eq!(values, [12, 13]);
 }

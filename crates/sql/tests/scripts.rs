@@ -197,6 +197,8 @@ fn changes_whose_rows_can_move_between_partitions_are_warned_of() {
         ("a", "INSERT INTO p SELECT a, b FROM c", true),
         ("a", "INSERT INTO p VALUES (1, 2)", false),
         ("a, b", "SELECT * FROM p", false),
+        ("a", "SELECT * FROM p /*+ OPTIONS('changelog.mode' = 'upsert') */", true),
+        ("a, b", "SELECT * FROM p /*+ OPTIONS('changelog.mode' = 'upsert') */", false),
     ] {
         let table = format!(
             "CREATE TABLE p (a INT, b INT, PRIMARY KEY ({key}) NOT ENFORCED) PARTITIONED BY (b)

@@ -14,6 +14,9 @@ use crate::identity::{Identity, Named};
 use crate::output::Progress;
 use crate::{connect, output};
 
+/// How long `weir stop` waits for the warnings of the stopped job.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How often to look how far a snapshot is that is waited for.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -97,8 +100,17 @@ pub(crate) async fn stop(
     let watched = connect::jobmanager(global).await?;
     let stop = |mut jobmanager: JobManager, request| async move { jobmanager.stop_job(request).await };
     let taken = connect::ask_once(global, &once, request, stop);
-    let snapshot = watching(watched, once.id.clone(), taken).await?;
+    let snapshot = watching(watched.clone(), once.id.clone(), taken).await?;
+    print_source_warnings(watched, &snapshot).await;
     print_taken(global, &snapshot)
+}
+
+/// Prints the warnings of a stopped job, whose user may never have watched it. The job has stopped even if they cannot be fetched.
+async fn print_source_warnings(mut jobmanager: JobManager, savepoint: &pb::Snapshot) {
+    let request = pb::JobRequest { job: savepoint.job.clone(), ..pb::JobRequest::default() };
+    if let Ok(Ok(job)) = tokio::time::timeout(WARNINGS_TIMEOUT, jobmanager.describe_job(request)).await {
+        output::warn(&weir_proto::shapes::source_warnings(job.get_ref()));
+    }
 }
 
 /// Waits for a snapshot, and shows meanwhile how far it is.

@@ -43,7 +43,7 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
             Err(error) if read => {
                 let pause = backoff.failed();
                 let message = format!("lookup table {table} could not be reloaded, so its previous rows are used");
-                context.warnings.raise(table, Error::new(error.code, message).with_detail(error.to_string()));
+                context.warnings.raise(table, Error::unavailable(message).with_detail(error.to_string()));
                 // It may have been read for long until it failed.
                 pause.max(begun.elapsed())
             }

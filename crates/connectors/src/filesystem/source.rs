@@ -41,7 +41,8 @@ pub(super) struct FilesystemSource {
     root: PathBuf,
     bounds: Bounds,
     reading: Reading,
-    /// For the records that the threads of files hand over; none for Parquet.
+    /// One decoder serves all files, because the checks of change events remember earlier rows. The thread of a text file borrows it.
+    /// Parquet needs none.
     decoder: Option<Decoder>,
     connector: ConnectorSpec,
     io: Handle,
@@ -94,6 +95,8 @@ enum Read {
     Records(Chunk),
     /// The rows of so many records.
     Rows(Decoded, usize),
+    /// The file has been read, and its thread returns the decoder.
+    Decoder(Box<Decoder>),
 }
 
 impl FilesystemSource {
@@ -127,7 +130,7 @@ impl FilesystemSource {
     }
 
     /// Starts to read a file.
-    fn open(&self, split: usize) -> Result<Open> {
+    fn open(&mut self, split: usize) -> Result<Open> {
         let file = &self.files[split];
         let path = if self.root.is_dir() { self.root.join(&file.relative) } else { self.root.clone() };
         self.bounds.check(&path)?;
@@ -140,7 +143,9 @@ impl FilesystemSource {
         let SplitFile { position, end, .. } = *file;
         let batch_size = self.batch_size.clone();
         let (reading, columns) = (self.reading, Arc::clone(&self.layout.physical));
-        let (connector, io) = (self.connector.clone(), self.io.clone());
+        let connector = self.connector.clone();
+        let io = self.io.clone();
+        let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
         let (table, root) = (self.table.clone(), self.root.clone());
@@ -150,14 +155,12 @@ impl FilesystemSource {
             let read = thread::guarded(|| match reading {
                 Reading::Texts(framing, header) => {
                     let names = columns.fields().iter().map(|field| field.name().clone()).collect();
-                    format::file_decoder(&connector, columns, &io).and_then(|decoder| {
-                        Texts { framing, header, columns: names, decoder }.read(
-                            &theirs,
-                            position,
-                            &batch_size,
-                            take_rows,
-                        )
-                    })
+                    // The decoder is not returned by the thread of a file that turns out to be deleted.
+                    let decoder = lent.map_or_else(|| format::file_decoder(&connector, columns, &io), Ok)?;
+                    let mut texts = Texts { framing, header, columns: names, decoder };
+                    texts.read(&theirs, position, &batch_size, take_rows)?;
+                    let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
+                    Ok(())
                 }
                 Reading::Blocks => binary::read_blocks(&theirs, (position, end), &batch_size, take),
                 Reading::Delimited => binary::read_delimited(&theirs, position, &batch_size, take),
@@ -180,6 +183,7 @@ impl FilesystemSource {
     fn rows(&mut self, split: usize, path: &Path, read: Read) -> Result<SourceEvent> {
         let position = self.files[split].position;
         let (next_offset, decoded) = match read {
+            Read::Decoder(_) => return Err(Error::internal("a decoder was taken for rows")),
             Read::Rows(decoded, records) => (position + records as u64, decoded),
             Read::Records(chunk) => (chunk.next.unwrap_or(position + chunk.len() as u64), self.decode(path, &chunk)?),
         };
@@ -240,6 +244,7 @@ impl Source for FilesystemSource {
                 decoder.prepare(&chunk.records().collect::<Vec<_>>()).await?;
             }
             match open.chunk.take() {
+                Some(Read::Decoder(decoder)) => self.decoder = Some(*decoder),
                 Some(chunk) => return self.rows(split, &path, chunk),
                 None => {
                     info!(table = %self.table, file = %path.display(), records = self.files[split].position, "file read");

@@ -385,3 +385,18 @@ async fn a_directory_that_cannot_be_made_fails_the_sink() {
     assert!(error.message.starts_with("cannot make the directory in "), "{error}");
     assert_eq!(sink.write(&batch(rows(0..1))).unwrap_err(), error);
 }
+
+#[tokio::test]
+async fn the_checks_of_change_events_remember_the_rows_of_earlier_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let event = |row: &str| format!("{{\"before\":null,\"after\":{row},\"op\":\"c\"}}\n");
+    fs::write(directory.path().join("1.json"), event(r#"{"id":1}"#)).unwrap();
+    let update = r#"{"before":{"id":1,"s":"a"},"after":{"id":1,"s":"b"},"op":"u"}"#;
+    fs::write(directory.path().join("2.json"), update).unwrap();
+    let table = table(directory.path(), &[("format", "debezium-json")]);
+    let mut source = table.source(files(&["1.json", "2.json"]), 10).unwrap();
+    while !matches!(source.next().await.unwrap(), SourceEvent::End) {}
+    let warnings = source.warnings().unwrap().current();
+    assert_eq!(warnings.len(), 1, "the retracted value was never added: {warnings:?}");
+    assert!(warnings[0].detail.as_ref().unwrap().contains("2.json"), "{warnings:?}");
+}

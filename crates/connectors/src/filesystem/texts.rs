@@ -30,7 +30,7 @@ impl Texts {
     /// # Errors
     /// `NOT_FOUND`, `IO`, `UNSUPPORTED` for the file; `MALFORMED_RECORD`.
     pub(super) fn read(
-        mut self,
+        &mut self,
         path: &Path,
         skip: u64,
         batch_size: &BatchSize,

@@ -172,6 +172,7 @@ async fn records(client: &Client, wanted: &Wanted, fetched: answers::Fetched) ->
             let message = if offset < head {
                 format!("offset {offset} of {partition} is gone: the oldest one is {head}")
             } else {
+                check_still_leads(client, wanted).await?;
                 format!("offset {offset} of {partition} is beyond its end")
             };
             let facts = Facts::OffsetTruncated { head: Offset(head.unsigned_abs()) };
@@ -179,6 +180,16 @@ async fn records(client: &Client, wanted: &Wanted, fetched: answers::Fetched) ->
         }
         Err(error) => Err(error),
     }
+}
+
+/// Fails with a retryable error if the broker that was asked is a deposed leader, whose log ends before the real one.
+async fn check_still_leads(client: &Client, wanted: &Wanted) -> Result<()> {
+    client.avoid_fenced_brokers().await?;
+    client.describe(&[&wanted.partition.topic]).await?;
+    if client.leader_epoch(&wanted.partition) > wanted.leader.and_then(|leader| leader.epoch) {
+        return Err(Error::unavailable(format!("{} has a new leader", wanted.partition)));
+    }
+    Ok(())
 }
 
 pub(super) fn group_by_topic<T>(wanted: &[Wanted], describe: impl Fn(&Wanted) -> T) -> BTreeMap<&str, Vec<T>> {

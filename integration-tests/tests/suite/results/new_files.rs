@@ -63,3 +63,25 @@ async fn files_that_come_while_a_job_runs_are_read_once_whoever_is_lost_meanwhil
     put(&cluster, &rows, 7..9);
     ends_exactly(&cluster, &job, &rows).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warning_of_skipped_records_outlasts_a_rescale_and_is_printed_by_stop() {
+    const WARNING: &str = "table ins: malformed records were skipped";
+    let cluster = Cluster::start(1, 2);
+    std::fs::create_dir_all(cluster.path("files")).expect("a directory");
+    cluster.write("files/a.json", "{\"id\":1}\n");
+    cluster.write("files/b.json", "{\"id\":\n{\"id\":2}\n");
+    let script = format!(
+        "CREATE TABLE ins (id BIGINT) WITH ('connector' = 'filesystem', 'path' = '{}', 'format' = 'json',
+            'source.monitor-interval' = '1 h', 'json.ignore-parse-errors' = 'true');
+         CREATE TABLE outs WITH ('connector' = 'blackhole') AS SELECT id FROM ins;",
+        cluster.path("files")
+    );
+    let job = submit(&cluster, &script, &["-p", "2"]);
+    has_read(&cluster, &job, 2).await;
+    cluster.weir_json(&["rescale", &job, "-p", "1"]);
+    let stopped = cluster.weir(&["stop", &job]);
+    assert!(stopped.stderr.contains(WARNING), "{}", stopped.stderr);
+    let shown = cluster.weir(&["job", "show", &job]).stdout;
+    assert!(shown.contains(WARNING), "{shown}");
+}

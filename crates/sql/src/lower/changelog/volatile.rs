@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use datafusion::prelude::Expr;
+use weir_types::connector::KEY_FIELDS;
 use weir_types::graph::{AggregateFunction, AggregateSpec, Output};
 use weir_types::partition;
 
@@ -181,8 +182,12 @@ fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
     };
     let is_partition =
         |origin: &Origin| matches!(origin, Origin::Metadata { key, .. } if partition::parse_key(key).is_some());
-    let column = (0..table.origins.len())
-        .find(|column| is_partition(&table.origins[*column]) && !table.primary_key.contains(column))?;
+    // The scan of an upsert table has no primary key of its own, but an option that names the key's columns.
+    let upsert_key = table.connector.text(KEY_FIELDS).unwrap_or_default();
+    let is_key = |column: usize| {
+        table.primary_key.contains(&column) || upsert_key.split(';').any(|name| name == table.columns[column].name)
+    };
+    let column = (0..table.origins.len()).find(|column| is_partition(&table.origins[*column]) && !is_key(*column))?;
     Some(format!(
         "table {} has changes, and its partition column {} is not part of its PRIMARY KEY; if the changes of one row are in \
          several partitions, they are read out of order or retract the wrong row. If a row never moves, add the column to the key",
