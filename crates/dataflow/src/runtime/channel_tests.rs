@@ -10,7 +10,7 @@ use weir_state::memory::SnapshotMemory;
 use weir_types::{Code, Error};
 
 use super::*;
-use crate::element::{Batch, Watermark};
+use crate::element::{Batch, RowOp, Watermark};
 use crate::fixtures::{barrier, batch, values};
 use crate::runtime::memory::SnapshotAccount;
 
@@ -209,4 +209,14 @@ fn a_debloated_channel_delivers_a_large_batch_in_slices_before_the_next_barrier(
     assert_eq!(slices[0].len(), 32);
     assert_eq!(slices.concat(), rows);
     assert_eq!((receiver.bytes(), memory.used()), (0, 0));
+}
+
+#[test]
+fn a_slice_never_separates_the_two_halves_of_an_update() {
+    let (mut sender, mut receiver) = debloated(&MemoryBudget::unlimited());
+    let updates = [RowOp::UpdateBefore as u8, RowOp::UpdateAfter as u8].repeat(50);
+    let ops = [&[RowOp::Insert as u8][..], &updates].concat();
+    sender.push(Element::Batch(Batch { ops: Some(ops.into()), ..batch(&[(1, 1); 101]) })).unwrap();
+    let first = received(&mut receiver).unwrap().unwrap();
+    assert_eq!(first.batch().map(Batch::len), Some(33));
 }

@@ -283,7 +283,7 @@ impl Ordered {
     }
 }
 
-/// How long an idle key is kept whose frames reach `range_ms` back in processing time. As in Flink, a time to live never cuts a frame short.
+/// How long an idle key is kept whose frames reach `range_ms` back in processing time. A time to live only reduces the allowance for delays.
 fn ttl_of_range(range_ms: u64, ttl: &StateTtl) -> StateTtl {
     let longest_ms = range_ms.saturating_add(ROW_DELAY_MAX_MS);
     let ttl_ms = ttl.ttl_ms.unwrap_or(longest_ms).clamp(range_ms.saturating_add(1), longest_ms);

@@ -41,13 +41,15 @@ impl Target {
             self.flush()?;
             self.passed = passed;
         }
-        let mut start = 0;
-        while start < batch.len() {
-            let rows = (batch.len() - start).min(limits.rows);
-            self.add_piece(if rows == batch.len() { batch.clone() } else { batch.slice(start, rows) }, limits, now)?;
-            start += rows;
+        let mut rest = batch;
+        loop {
+            let rows = rest.cut_near(limits.rows);
+            if rows == rest.len() {
+                return if rest.is_empty() { Ok(()) } else { self.add_piece(rest, limits, now) };
+            }
+            self.add_piece(rest.slice(0, rows), limits, now)?;
+            rest = rest.slice(rows, rest.len() - rows);
         }
-        Ok(())
     }
 
     fn add_piece(&mut self, piece: Batch, limits: &BatchLimits, now: Instant) -> Result<()> {

@@ -97,6 +97,14 @@ impl Lookup {
     }
 }
 
+/// Returns whether one read of the scan ends after so many batches, the last of which may complete its keys.
+///
+/// A read that began in the middle of a key ends at the first opportunity. Otherwise, with some numbers of tables, every read would end
+/// in the middle of a key, and the operator could never spill.
+fn ends_scan_read(batches: usize, began_mid_key: bool, completes_keys: bool) -> bool {
+    batches >= BATCHES_MAX || (completes_keys && (began_mid_key || batches >= BATCHES_MIN))
+}
+
 /// The reader that has delivered a part of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reader {
@@ -148,16 +156,15 @@ impl Restoring {
             waiting: None,
             snapshots: Vec::new(),
         };
-        restoring.start_scan(scan);
+        restoring.start_scan(scan, false);
         Ok(restoring)
     }
 
-    fn start_scan(&mut self, mut reader: StateReader) {
+    fn start_scan(&mut self, mut reader: StateReader, is_mid_key: bool) {
         let stored = Arc::clone(&self.stored);
         self.scan = Some(self.space.start(move || {
             let mut read: Vec<RestoredRows> = Vec::new();
-            while read.len() < BATCHES_MAX
-                && (read.len() < BATCHES_MIN || read.last().is_none_or(|rows| rows.completes.is_none()))
+            while !ends_scan_read(read.len(), is_mid_key, read.last().is_some_and(|rows| rows.completes.is_some()))
                 && let Some(rows) = reader.next()
             {
                 read.push(rows.map_err(|error| stored.blame(error))?);
@@ -210,7 +217,7 @@ impl Restoring {
         let Some((reader, read)) = Job::take_if_done(&mut self.scan)? else { return Ok(()) };
         let completes = read.last().map_or(Some(u64::MAX), |rows| rows.completes);
         if completes != Some(u64::MAX) {
-            self.start_scan(reader);
+            self.start_scan(reader, completes.is_none());
         }
         for rows in read {
             let first = rows.hashes().first().copied().unwrap_or(0);
@@ -312,5 +319,26 @@ impl Restoring {
             return lookup.poll(cx);
         }
         if is_pending { Poll::Pending } else { Poll::Ready(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scan_stops_at_the_end_of_a_key_whatever_the_number_of_tables() {
+        for tables in 1..=40 {
+            for remaining in 1..=tables {
+                // Keys are completed after the remaining batches of the current ones, and then once for each table.
+                let completes_keys = |batch: usize| batch >= remaining && (batch - remaining).is_multiple_of(tables);
+                let mut position = 0;
+                while !completes_keys(position) {
+                    let ends = |count: &usize| ends_scan_read(*count, true, completes_keys(position + count));
+                    position += (1..=BATCHES_MAX).find(ends).unwrap();
+                    assert!(position <= remaining, "{tables} tables, {remaining} batches remaining");
+                }
+            }
+        }
     }
 }
