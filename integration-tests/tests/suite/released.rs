@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::{DEADLINE, binary_path};
-use weir_integration_tests::workload::{lines, readings};
+use weir_integration_tests::workload::{lines, readings, rows_covered};
 
 /// Snapshots lie in the log by their absolute paths, so that a cluster has to be where it was.
 const PLACE: &str = "/tmp/weir-released-cluster";
@@ -76,6 +76,14 @@ fn until(job: &str, is_done: impl Fn(&Value) -> bool) {
     }
 }
 
+/// Takes checkpoints until one covers all readings. A drain does not read further input.
+fn until_input_is_read(job: &str) {
+    let deadline = Instant::now() + DEADLINE;
+    while rows_covered(&weir_json(&["checkpoint", job])) != 2 * READINGS {
+        assert!(Instant::now() < deadline, "job {job} does not read its input");
+    }
+}
+
 fn is_running(job: &Value) -> bool {
     job["job"]["state"] == "RUNNING"
 }
@@ -116,6 +124,7 @@ fn finish() -> BTreeMap<String, Rows> {
     weir(&["stream", "append", "released/in"], &lines(&readings(READINGS, READINGS)));
     let mut found = BTreeMap::new();
     for job in ["released", "again"] {
+        until_input_is_read(job);
         weir(&["stop", "--drain", job], "");
         found.extend(SINKS.map(|sink| (format!("{job}/{sink}"), left(&format!("{job}/{sink}")))));
     }
