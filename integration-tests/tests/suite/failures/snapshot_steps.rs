@@ -11,7 +11,7 @@ use weir_proto::pb::client::v1::JobState;
 
 use crate::support::usage::{self, LOOK_INTERVAL, listed_as, settles};
 use crate::support::{
-    append, ends_exactly, goes_on, half_taken, has_read, read, readings, runs_after, submit, totals_script,
+    append, covering, ends_exactly, goes_on, half_taken, has_read, read, readings, runs_after, submit, totals_script,
 };
 
 /// Rows that are there before the first step, and that each step adds.
@@ -145,6 +145,8 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_abort_ends_it() {
     let mut steps = Steps::start().await;
     for (step, code) in [("snapshot.marked", "UNAVAILABLE"), ("snapshot.aborted", "CANCELLED")] {
         let proof = steps.arm(step).await;
+        // With rows still on their way to the frozen TaskManager, the other source would be backpressured and take no barrier.
+        covering(&steps.cluster, &steps.job, steps.rows.len()).await;
         steps.cluster.freeze("tm-2");
         let mut asked = steps.cluster.weir_in_background(&["savepoint", &steps.job, "--request-id", step]);
         // Before anybody writes there would be nothing to mark.

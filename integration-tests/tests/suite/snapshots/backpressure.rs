@@ -17,7 +17,8 @@ const SCRIPT: &str = "
     CREATE TABLE b (id BIGINT, k AS MOD(id, 2)) WITH ('connector' = 'datagen', 'rows-per-second' = '1000000',
         'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '1000000000');
     CREATE TABLE counts (name STRING, k BIGINT, n BIGINT) WITH (
-        'connector' = 'stream-store', 'stream' = 'test/out', 'format' = 'debezium-json');
+        'connector' = 'stream-store', 'stream' = 'test/out', 'format' = 'debezium-json',
+        'sink.delivery-guarantee' = 'exactly-once');
     INSERT INTO counts
     SELECT 'a', k, COUNT(*) FROM a GROUP BY k
     UNION ALL SELECT 'b', k, COUNT(*) FROM b GROUP BY k
