@@ -68,12 +68,16 @@ impl Batch {
         Self { rows: self.rows.slice(start, rows), ops: self.ops.as_ref().map(|ops| ops.slice(start, rows)) }
     }
 
-    /// Returns where to cut the batch so that the first part has about `rows` rows, which must be at least 1.
+    /// Returns where to cut the batch so that the first part has at most `rows_max` rows, which must be at least 1.
     ///
-    /// The two halves of an update stay together. Separately, an aggregate or an upsert sink would delete the row and insert it again.
-    pub(crate) fn cut_near(&self, rows: usize) -> usize {
-        let splits_update = self.ops.as_ref().and_then(|ops| ops.get(rows - 1)) == Some(&(RowOp::UpdateBefore as u8));
-        self.len().min(rows.saturating_add(usize::from(splits_update)))
+    /// The two halves of an update stay together if the limit allows it. Separately, an aggregate or an upsert sink would delete the
+    /// row and insert it again.
+    pub(crate) fn cut_within(&self, rows_max: usize) -> usize {
+        if self.len() <= rows_max {
+            return self.len();
+        }
+        let splits_update = self.ops.as_ref().is_some_and(|ops| ops[rows_max - 1] == RowOp::UpdateBefore as u8);
+        (rows_max - usize::from(splits_update)).max(1)
     }
 
     /// All rows of `batches`, which must not be empty, in order.

@@ -24,12 +24,14 @@ const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/",
 
 /// Who else may. They reach other people's servers, by the CAs, logins and deadlines that their users configure, and must never show
 /// a node's certificate there.
-const EXCEPTIONS: [&str; 5] = [
+const EXCEPTIONS: [&str; 6] = [
     // Kafka's brokers, and whoever gives tokens for them.
     "crates/kafka-client/src/connection/mod.rs",
     "crates/kafka-client/src/connection/token.rs",
     // Schema registries.
     "crates/connectors/src/format/registry/mod.rs",
+    // Only tests compile this mock of a registry.
+    "crates/connectors/src/format/registry/mock.rs",
     // The keys of whoever issues people's tokens.
     "jobmanager/src/access/issuer.rs",
     // Sends nothing: it asks the system which address this machine has towards a JobManager.

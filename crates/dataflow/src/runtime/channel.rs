@@ -146,7 +146,8 @@ impl Queue {
             return Some(Popped { element, cost, is_slice: false });
         };
         let whole_rows = batch.len();
-        let rows = batch.cut_near(self.sizer.size().rows());
+        // An update has two rows.
+        let rows = batch.cut_within(self.sizer.size().rows().max(2));
         let is_slice = std::mem::replace(&mut self.is_head_sliced, rows < whole_rows) || rows < whole_rows;
         if rows < whole_rows {
             let rest = batch.slice(rows, whole_rows - rows);

@@ -218,5 +218,5 @@ fn a_slice_never_separates_the_two_halves_of_an_update() {
     let ops = [&[RowOp::Insert as u8][..], &updates].concat();
     sender.push(Element::Batch(Batch { ops: Some(ops.into()), ..batch(&[(1, 1); 101]) })).unwrap();
     let first = received(&mut receiver).unwrap().unwrap();
-    assert_eq!(first.batch().map(Batch::len), Some(33));
+    assert_eq!(first.batch().map(Batch::len), Some(31));
 }

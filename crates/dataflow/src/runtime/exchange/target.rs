@@ -43,7 +43,7 @@ impl Target {
         }
         let mut rest = batch;
         loop {
-            let rows = rest.cut_near(limits.rows);
+            let rows = rest.cut_within(limits.rows);
             if rows == rest.len() {
                 return if rest.is_empty() { Ok(()) } else { self.add_piece(rest, limits, now) };
             }

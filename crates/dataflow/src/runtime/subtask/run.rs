@@ -224,7 +224,7 @@ impl Subtask {
 
     /// Processes one batch of bounded size; what is beyond it stays the next work.
     fn process(&mut self, input: usize, mut batch: Batch, passed: Watermark, now: Instant) -> Result<()> {
-        let rows = batch.cut_near(self.limits.rows);
+        let rows = batch.cut_within(self.limits.rows);
         if batch.len() > rows {
             let rest = batch.slice(rows, batch.len() - rows);
             self.work.push_front(Work::Rows { input, batch: rest, passed });
