@@ -150,7 +150,8 @@ async fn a_malformed_argument_is_explained_without_an_error_code() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_of_damaged_records_is_logged_by_the_store_with_file_offset_and_stream() {
     let cluster = Cluster::start(0, 1);
-    let rows = cluster.write("rows.jsonl", &lines(&readings(0, 100)));
+    // One long record is always one block. Many records are split into several if the machine is busy.
+    let rows = cluster.write("rows.jsonl", &lines(&[json!({"sensor": "s".repeat(5000)})]));
     assert_eq!(cluster.weir(&["stream", "append", "test/in", &rows, "--create", "1"]).code, 0);
     let partition = format!("{}/streams/test/in/p-00000", cluster.path("store"));
     let files = std::fs::read_dir(&partition).expect("a partition").flatten().map(|entry| entry.path());
