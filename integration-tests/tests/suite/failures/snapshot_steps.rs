@@ -145,7 +145,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_abort_ends_it() {
     let mut steps = Steps::start().await;
     for (step, code) in [("snapshot.marked", "UNAVAILABLE"), ("snapshot.aborted", "CANCELLED")] {
         let proof = steps.arm(step).await;
-        // With rows still on their way to the frozen TaskManager, the other source would be backpressured and take no barrier.
+        // With rows still on their way to the frozen TaskManager, the other source could be backpressured and take no barrier.
         covering(&steps.cluster, &steps.job, steps.rows.len()).await;
         steps.cluster.freeze("tm-2");
         let mut asked = steps.cluster.weir_in_background(&["savepoint", &steps.job, "--request-id", step]);
