@@ -15,7 +15,8 @@ use super::Spilling;
 use super::restoring::{Restoring, ScanMode, StoredState};
 use crate::operator::{Progress, Timing};
 
-/// A key can outgrow the budget by one batch and then be spilled for good, without failing its job.
+/// A restore allows a key to exceed the budget by this much. In the original job, the key may have exceeded the budget by one batch
+/// and then been spilled and never read again, which does not fail a job.
 const KEY_EXCESS_MAX: u64 = 64 << 20;
 
 /// Keys of which only some rows have been restored.
