@@ -1,5 +1,5 @@
 # A cluster of hosts: three JobManagers, three TaskManagers and the stream store, each in its own container.
-# They speak TLS, and each sees only its own certificate. The image comes first: see docs/containers.md.
+# They speak TLS, and each sees only its own certificate. The image comes first: see docs/operations/containers.md.
 #
 #   docker-compose -f deploy/compose.yaml up -d
 #   docker-compose -f deploy/compose.yaml run --rm weir list

@@ -6,7 +6,7 @@
 #
 # The first line makes a CA in ./weir-security, and the secrets without which no pod starts; given again, it renews the certificates.
 #
-# Before that: push the image (docs/containers.md) to a registry of yours and name it below, and give `weir-snapshots` a storage class
+# Before that: push the image (docs/operations/containers.md) to a registry of yours and name it below, and give `weir-snapshots` a storage class
 # whose volumes several machines can mount at once (ReadWriteMany), such as NFS or CephFS.
 apiVersion: v1
 kind: ConfigMap
@@ -183,7 +183,7 @@ spec:
             - {name: WEIR_TASKMANAGER_EXCHANGE__ADDRESS, value: "0.0.0.0:7500"}
             - {name: WEIR_TASKMANAGER_EXCHANGE__ADVERTISED_ADDRESS, value: "$(WEIR_TASKMANAGER_ID).weir-taskmanager:7500"}
             - {name: WEIR_TASKMANAGER_HTTP__ADDRESS, value: "0.0.0.0:7501"}
-            # One for each core, and half of the memory: docs/sizing.md.
+            # One for each core, and half of the memory: docs/operations/sizing.md.
             - {name: WEIR_TASKMANAGER_SLOTS, value: "2"}
             - {name: WEIR_TASKMANAGER_MEMORY_BUDGET, value: 2GiB}
             - {name: WEIR_TASKMANAGER_SECURITY__CA, value: /security/ca.pem}

@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn the_page_has_each_call_in_the_row_of_who_may_make_it() {
-        let page = std::fs::read_to_string(root().join("docs/security.md")).unwrap();
+        let page = std::fs::read_to_string(root().join("docs/operations/security.md")).unwrap();
         for call in CALLS {
             let who = match call.who {
                 Who::Anybody => "any login",

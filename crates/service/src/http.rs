@@ -140,7 +140,7 @@ impl IntoResponse for HttpError {
     }
 }
 
-/// The HTTP status for a code, as listed in `docs/errors.md`.
+/// The HTTP status for a code, as listed in `docs/operations/errors.md`.
 pub fn status(code: Code) -> StatusCode {
     match code {
         Code::InvalidArgument | Code::InvalidSql | Code::MalformedRecord => StatusCode::BAD_REQUEST,

@@ -1,7 +1,7 @@
 //! Metrics in Prometheus' text format: whatever the process records through the `metrics` crate, and the process's own
 //! memory and CPU time.
 //!
-//! Names start with `weir_` and end in their unit; `docs/metrics.md` lists them. The recorder is global to
+//! Names start with `weir_` and end in their unit; `docs/operations/metrics.md` lists them. The recorder is global to
 //! the process: `metrics` is made that way.
 
 use std::fmt::Write as _;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use weir_types::{Code, Error, Result};
 
-/// The exit code of a process that ended with `code`, as listed in `docs/errors.md`. Success is 0; 2 is also what a
+/// The exit code of a process that ended with `code`, as listed in `docs/operations/errors.md`. Success is 0; 2 is also what a
 /// wrong command line gives.
 pub fn exit_code(code: Code) -> u8 {
     match code {
@@ -125,11 +125,11 @@ mod tests {
 
     #[test]
     fn every_code_is_documented_with_its_own_exit_code() {
-        let page = include_str!("../../../docs/errors.md");
+        let page = include_str!("../../../docs/operations/errors.md");
         let mut seen = std::collections::BTreeSet::new();
         for code in Code::ALL {
             let row = page.lines().find(|line| line.starts_with(&format!("| `{code}` |")));
-            let row = row.unwrap_or_else(|| panic!("docs/errors.md does not list {code}"));
+            let row = row.unwrap_or_else(|| panic!("docs/operations/errors.md does not list {code}"));
             let columns: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
             assert_eq!(columns.len(), 5, "{row}");
             assert_eq!(columns[4], exit_code(code).to_string(), "{row}");

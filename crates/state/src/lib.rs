@@ -1,7 +1,7 @@
 //! State tables, snapshot files and manifests, restore.
 //!
 //! - `tables`: the state of a running operator, in memory;
-//! - `format`: the files and manifests of snapshots, as `docs/state-format.md` specifies them;
+//! - `format`: the files and manifests of snapshots, as `docs/internals/state-format.md` specifies them;
 //! - `snapshot`: how state gets into them, and back;
 //! - `spill`: state that memory has no room for.
 //!

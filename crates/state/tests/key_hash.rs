@@ -1,4 +1,4 @@
-//! The placement of keys never changes: vectors from `docs/state-format.md`, and equality over all layouts.
+//! The placement of keys never changes: vectors from `docs/internals/state-format.md`, and equality over all layouts.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::sync::Arc;

@@ -1,17 +1,22 @@
-//! Compares `docs/configuration.md` with the code: the page has a row for every key of a server, with its default, and no other.
+//! Compares `docs/operations/configuration.md` with the code: the page has a row for every key of a server, with its default, and no other.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
 
-const PAGE: &str = include_str!("configuration.md");
+/// Read when a test runs, because the page is not part of this package.
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/configuration.md");
 
 /// What is wrong with the page's table of keys of `server`, whose configuration is `defaults` where nobody has set anything. Keys of
 /// `log` are those of every server, and have a table of their own.
 pub fn mistakes(server: &str, defaults: &impl Serialize) -> Vec<String> {
+    let page = match std::fs::read_to_string(PAGE) {
+        Ok(page) => page,
+        Err(error) => return vec![format!("{PAGE} cannot be read: {error}")],
+    };
     match serde_json::to_value(defaults) {
-        Ok(defaults) => compare(PAGE, server, &defaults),
+        Ok(defaults) => compare(&page, server, &defaults),
         Err(error) => vec![format!("{server}: its configuration cannot be shown: {error}")],
     }
 }

@@ -14,7 +14,7 @@ use crate::stream::Offset;
 /// `Result` with Weir's [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What went wrong, by remedy. Each code is listed in `docs/errors.md` and has one gRPC status and one exit code.
+/// What went wrong, by remedy. Each code is listed in `docs/operations/errors.md` and has one gRPC status and one exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]

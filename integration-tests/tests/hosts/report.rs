@@ -1,4 +1,4 @@
-//! What a chaos test has done and what came of it, as a page of the documentation: `docs/soak.md` is one.
+//! What a chaos test has done and what came of it, as a page of the documentation: `docs/internals/soak.md` is one.
 
 use std::fmt::Write;
 use std::time::Duration;

@@ -165,6 +165,6 @@ mod tests {
     #[test]
     fn every_key_is_documented_with_its_default() {
         let mistakes = weir_testkit::configuration::mistakes("weir-store", &Config::default());
-        assert!(mistakes.is_empty(), "docs/configuration.md: {mistakes:#?}");
+        assert!(mistakes.is_empty(), "docs/operations/configuration.md: {mistakes:#?}");
     }
 }

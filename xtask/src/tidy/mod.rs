@@ -55,8 +55,8 @@ pub(crate) fn check() -> Result<()> {
     problems.extend(sources.iter().filter_map(network::beside));
     paths::check(&files, &pages, &sources, &mut problems);
     let codes = std::fs::read_to_string(run::root().join("crates/types/src/error.rs"))?;
-    listed("docs/errors.md", error_codes(&codes), &mut problems)?;
-    listed("docs/metrics.md", metrics, &mut problems)?;
+    listed("docs/operations/errors.md", error_codes(&codes), &mut problems)?;
+    listed("docs/operations/metrics.md", metrics, &mut problems)?;
     let untested = fail_points.iter().filter(|name| !suites.contains(&format!("\"{name}\"")));
     problems.extend(untested.map(|name| format!("fail point {name}: no test ends a process there")));
     if problems.is_empty() {

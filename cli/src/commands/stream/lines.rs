@@ -1,5 +1,5 @@
 //! Lines for `weir stream append --producer`, and how far they have come. No line is repeated, and none is left out;
-//! `docs/stream-store.md` says how far that holds for files that are rotated.
+//! `docs/operations/stream-store.md` says how far that holds for files that are rotated.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};

@@ -96,14 +96,13 @@ mod tests {
     fn every_connector_has_a_page_with_its_options_and_people_are_led_there() {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        let overview = read(&here.join("../../../docs/connectors.md"));
+        let overview = read(&here.join("../../../docs/connectors/README.md"));
         for kind in nameable() {
-            let folder = kind.as_str().replace('-', "_");
-            let page = read(&here.join("../src").join(&folder).join("README.md"));
+            let page = read(&here.join(format!("../../../docs/connectors/{kind}.md")));
             for option in kind.descriptor().options {
                 assert!(page.contains(option.key), "{kind}: {}", option.key);
             }
-            assert!(overview.contains(&format!("[`{kind}`](../crates/connectors/src/{folder}/README.md)")), "{kind}");
+            assert!(overview.contains(&format!("[`{kind}`]({kind}.md)")), "{kind}");
         }
     }
 }

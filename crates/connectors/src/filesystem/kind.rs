@@ -64,7 +64,11 @@ static FILES: Descriptor = Descriptor {
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::required("path", OptionKind::Text, "source: a file or directory; sink: a directory"),
-    OptionSpec::required("format", OptionKind::Choice(NAMES), "how records are written: see docs/formats.md"),
+    OptionSpec::required(
+        "format",
+        OptionKind::Choice(NAMES),
+        "how records are written: see docs/connectors/formats.md",
+    ),
     OptionSpec::optional(
         MONITOR_INTERVAL,
         OptionKind::Duration,

@@ -80,7 +80,7 @@ fn column(field: &arrow_schema::FieldRef, kinds: Kinds, batch_rows: usize) -> Re
         ("bid", DataType::Struct(types)) => (Kind::Bid, types),
         (name, data_type) => {
             return Err(Error::invalid(format!("nexmark has no column '{name}' of type {data_type}")).with_hint(
-                "Its columns are event_type INT, person ROW<…>, auction ROW<…>, bid ROW<…>; see docs/nexmark.md.",
+                "Its columns are event_type INT, person ROW<…>, auction ROW<…>, bid ROW<…>; see docs/connectors/nexmark.md.",
             ));
         }
     };

@@ -374,7 +374,7 @@ async fn what_nexmark_does_not_have_is_refused_by_name() {
 }
 
 /// Lengths of every text column over the first 200,000 events of seed 0: smallest, mean, greatest, and the number of
-/// values in each eighth of the range. `README.md` publishes the same table.
+/// values in each eighth of the range. The connector's page publishes the same table.
 #[tokio::test]
 async fn length_histograms_are_as_published() {
     let rows = read(&spec(&[("events.num", "200000")]), 1, 8192).await;
@@ -389,8 +389,8 @@ async fn length_histograms_are_as_published() {
             table.push_str(&histogram_row(&format!("{kind}.{name}"), &lengths));
         }
     }
-    let published = include_str!("README.md");
-    assert!(published.contains(&table), "README.md should hold\n{table}");
+    let published = include_str!("../../../../docs/connectors/nexmark.md");
+    assert!(published.contains(&table), "the page should hold\n{table}");
 }
 
 fn histogram_row(name: &str, lengths: &[i32]) -> String {

@@ -37,7 +37,9 @@ impl Context<'_> {
             | BinaryOperator::LtEq
             | BinaryOperator::Gt
             | BinaryOperator::GtEq => self.comparison(left, op, right),
-            other => Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql.md for operators.")),
+            other => {
+                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/README.md for operators."))
+            }
         }
     }
 
@@ -49,7 +51,9 @@ impl Context<'_> {
             }
             UnaryOperator::Minus => self.negate(expr),
             UnaryOperator::Plus => self.number(expr),
-            other => Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql.md for operators.")),
+            other => {
+                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/README.md for operators."))
+            }
         }
     }
 
@@ -400,7 +404,11 @@ impl Context<'_> {
             BinaryOperator::Gt => Operator::Gt,
             BinaryOperator::GtEq => Operator::GtEq,
             other => {
-                return Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql.md for operators."));
+                return Err(unsupported(
+                    self.at,
+                    format!("the operator {other}"),
+                    "See docs/sql/README.md for operators.",
+                ));
             }
         };
         self.compared(left, op, right)

@@ -1,4 +1,4 @@
-//! State files: rows of one table, sorted by key hash, as an Arrow IPC file with LZ4 (`docs/state-format.md`).
+//! State files: rows of one table, sorted by key hash, as an Arrow IPC file with LZ4 (`docs/internals/state-format.md`).
 //!
 //! Each record batch of the file is a block that can be read by itself; the manifest lists the blocks with their hash
 //! ranges and checksums. Whatever the manifest's checksums do not cover directly (header and footer) is covered by the

@@ -1,4 +1,4 @@
-//! The hash that places keys: XXH3-64 with seed 0 over an encoding of the key, as `docs/state-format.md` specifies it.
+//! The hash that places keys: XXH3-64 with seed 0 over an encoding of the key, as `docs/internals/state-format.md` specifies it.
 //!
 //! Invariant: equal keys hash equally on every CPU and in every version, whatever layout their arrays have. Exchanges,
 //! state files and key ranges all depend on it; the test vectors pin it.

@@ -1,7 +1,7 @@
 //! ROW, ARRAY and MAP as bytes: a nested value lies in one piece of memory, as a text does.
 //!
 //! Invariant: equal values have equal bytes, whatever layout their arrays have. The entries of a map are in the order of their
-//! keys, a floating-point zero has no sign, and every NaN is the same one. `docs/state-format.md` specifies the bytes, as
+//! keys, a floating-point zero has no sign, and every NaN is the same one. `docs/internals/state-format.md` specifies the bytes, as
 //! hashes of keys depend on them.
 
 use std::ops::Range;

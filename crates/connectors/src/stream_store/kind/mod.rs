@@ -72,7 +72,7 @@ const OPTIONS: &[OptionSpec] = &[
             "maxwell-json",
             "ogg-json",
         ]),
-        "how records are written: see docs/formats.md; default json",
+        "how records are written: see docs/connectors/formats.md; default json",
     ),
     OptionSpec::optional(
         "scan.startup.mode",
