@@ -81,6 +81,16 @@ impl Hosts {
     /// Starts a store, so many JobManagers, `jobmanager-1` and so on, and TaskManagers, `tm-1` and so on, and waits until
     /// all are ready. `settings` are the JobManagers', `KEY=VALUE`.
     pub async fn start(jobmanagers: u32, task_managers: u32, slots: u32, settings: &[&str]) -> Self {
+        Self::start_with(jobmanagers, task_managers, settings, &[&format!("slots={slots}")]).await
+    }
+
+    /// Like [`Hosts::start`], with any settings for the TaskManagers.
+    pub async fn start_with(
+        jobmanagers: u32,
+        task_managers: u32,
+        settings: &[&str],
+        task_manager_settings: &[&str],
+    ) -> Self {
         let docker = testcontainers::core::client::docker_client_instance().await.expect("Docker");
         let image = image::build().await;
         let dir = tempfile::Builder::new().prefix("weir-hosts-").tempdir().expect("a temporary directory");
@@ -113,7 +123,7 @@ impl Hosts {
             hosts.start_jobmanager(&name, number, settings).await;
         }
         for task_manager in hosts.task_managers.clone() {
-            hosts.start_task_manager(&task_manager, slots).await;
+            hosts.start_task_manager(&task_manager, task_manager_settings).await;
         }
         hosts.start_client().await;
         let all: Vec<String> = hosts.ready.keys().cloned().collect();
@@ -156,17 +166,19 @@ impl Hosts {
         .await;
     }
 
-    async fn start_task_manager(&mut self, name: &str, slots: u32) {
+    async fn start_task_manager(&mut self, name: &str, settings: &[&str]) {
         let mut command: Vec<String> = vec!["weir-taskmanager".to_owned()];
         let mut flag = |flag: &str, value: String| command.extend([flag.to_owned(), value]);
         for jobmanager in &self.jobmanagers {
             flag("--jobmanager", format!("{}:{JOBMANAGER_PORT}", self.host(jobmanager)));
         }
         flag("--id", name.to_owned());
-        flag("--slots", slots.to_string());
         flag("--listen", format!("0.0.0.0:{TASK_MANAGER_PORT}"));
         flag("--http-listen", format!("0.0.0.0:{TASK_MANAGER_HTTP}"));
         flag("--set", format!("exchange.advertised_address={}:{TASK_MANAGER_PORT}", self.host(name)));
+        for setting in settings {
+            flag("--set", (*setting).to_owned());
+        }
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
         let snapshots = self.snapshots();
         self.launch(

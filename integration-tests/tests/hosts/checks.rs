@@ -29,6 +29,8 @@ pub(crate) struct Verdict {
     pub(crate) reprocessed: u64,
     /// Snapshots of which every byte was read.
     pub(crate) snapshots: u64,
+    /// The size of the largest snapshot.
+    pub(crate) largest_snapshot_bytes: u64,
 }
 
 /// Judges a cluster whose hosts are all well again and whose clients are gone.
@@ -52,6 +54,9 @@ pub(crate) async fn check(hosts: &Hosts, work: &mut Work) -> Verdict {
     }
     one_is_restored(hosts).await;
     verdict.snapshots = every_snapshot_is_whole(hosts).await;
+    let snapshots = hosts.weir_json(&["snapshots", "list"]).await;
+    let sizes = snapshots.as_array().expect("a list").iter().filter_map(|snapshot| snapshot["bytes"].as_u64());
+    verdict.largest_snapshot_bytes = sizes.max().expect("a snapshot");
     nothing_is_left(hosts, work).await;
     verdict
 }

@@ -27,7 +27,9 @@ use work::Work;
 const SETTINGS: &[&str] =
     &["heartbeat.interval_ms=200", "heartbeat.timeout_ms=2000", "snapshots.writers_timeout_ms=2000"];
 /// Of each TaskManager: two of them can run all jobs at their highest parallelism.
-const SLOTS: u32 = 12;
+const SLOTS: u32 = 15;
+/// The memory for keyed state in each TaskManager. In a long run, the job `archive` has several times the cluster's total.
+const STATE_MEMORY_BYTES: u64 = 8 << 20;
 /// How long the chaos test lasts within the test command, at most: it ends when every kind of fault has come.
 const LENGTH: Duration = Duration::from_secs(45);
 /// The seed of the test command; `WEIR_CHAOS_SEED` names another.
@@ -66,13 +68,15 @@ async fn chaos_of_hosts_networks_and_disks_loses_doubles_and_leaves_nothing() {
     let seed = asked("WEIR_CHAOS_SEED").unwrap_or(SEED);
     println!("seed {seed}");
     let begun = Instant::now();
-    let mut hosts = Hosts::start(3, 3, SLOTS, SETTINGS).await;
+    let length = asked("WEIR_SOAK_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
+    let slots = format!("slots={SLOTS}");
+    let state_memory = format!("state.memory={STATE_MEMORY_BYTES}");
+    let mut hosts = Hosts::start_with(3, 3, SETTINGS, &[&slots, &state_memory]).await;
     faults::prepare(&hosts).await;
-    let mut work = Work::start(&mut hosts).await;
+    let mut work = Work::start(&mut hosts, length.is_some()).await;
     let jobs = work.jobs.iter().map(|(_, job)| job.clone()).collect();
     let mut clients = Clients::start(&hosts, seed, jobs).await;
     println!("{:.1} s until all jobs ran", begun.elapsed().as_secs_f64());
-    let length = asked("WEIR_SOAK_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
     let mut injector = FaultInjector::new(seed, kinds(&hosts));
     injector.run(&hosts, &mut work, &mut clients, length.unwrap_or(LENGTH), length.is_none()).await;
     let lasted = begun.elapsed();

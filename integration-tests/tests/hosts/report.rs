@@ -1,14 +1,12 @@
-//! What a chaos test has done and what came of it, as a page of the documentation: `docs/internals/soak.md` is one.
+//! Renders the result of a chaos test as the page `docs/internals/soak.md`.
 
 use std::fmt::Write;
 use std::time::Duration;
 
+use crate::STATE_MEMORY_BYTES;
 use crate::checks::Verdict;
 use crate::clients::Decisions;
 use crate::injector::FaultInjector;
-
-/// What chaos tests have found so far; whoever mends something adds it.
-const FOUND: &str = include_str!("found.md");
 
 /// How a chaos test went.
 pub(crate) struct Outcome {
@@ -28,30 +26,35 @@ pub(crate) fn page(outcome: &Outcome) -> String {
     let (median, worst) = median_and_worst(&all);
     let (kinds, rounds, minutes) = (injector.injected().len(), all.len(), lasted.as_secs_f64() / 60.0);
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let state_mib = STATE_MEMORY_BYTES >> 20;
+    let largest_mib = verdict.largest_snapshot_bytes >> 20;
     let mut page = format!(
         "# Chaos test\n\n\
-         `cargo xtask soak` starts three JobManagers, three TaskManagers and the store, each in a container of its own, injects \
-         faults, and writes\nthis page when all was survived. [What the faults are](containers.md#faults).\n\n\
-         {minutes:.0} minutes on {processors} processors, seed {seed}: **{faults} faults** of {kinds} kinds in {rounds} rounds, up \
-         to three at a time. **Lost, doubled or left\nover: nothing.** After each round every job had gone on, with a checkpoint \
-         of all input, within **{median}** (median), {worst} at worst.\n\n\
-         | fault | injected and survived | all jobs go on after, median | worst |\n| --- | ---: | ---: | ---: |\n"
+         `cargo xtask soak` starts three JobManagers, three TaskManagers and the stream store with TLS, each in its own container.\n\
+         It injects [faults](../operations/containers.md#faults) while jobs run and are rescaled, and it writes this page if every \
+         check passes.\n\n\
+         The run lasted {minutes:.0} minutes on {processors} processors, with seed {seed}. It injected **{faults} faults** of {kinds} \
+         kinds in {rounds} rounds, up to three at a time.\n**No row was lost or duplicated in exactly-once output, and no file or \
+         transaction was left behind.** After each round, all jobs resumed\nand completed a checkpoint of their input within \
+         **{median}** (median), and within {worst} in the worst case.\n\n\
+         Each TaskManager has {state_mib} MiB of memory for the state of all jobs, and the largest snapshot had {largest_mib} MiB. The \
+         job `archive` is a join that keeps\nevery row. The job `backpressured` generates rows faster than it can process them.\n\n\
+         | Fault | Injected | Recovery time, median | Worst |\n| --- | ---: | ---: | ---: |\n"
     );
     for (kind, injected) in injector.injected() {
         let (median, worst) = median_and_worst(&injector.recoveries(Some(*kind)));
         writeln!(page, "| `{}` | {injected} | {median} | {worst} |", kind.name()).expect("a string");
     }
-    page.push_str("\n## What was compared\n\n| | |\n| --- | ---: |\n");
+    page.push_str("\n## Verified results\n\n| Item | Count |\n| --- | ---: |\n");
     let mut line = |what: &str, count: u64| writeln!(page, "| {what} | {count} |").expect("a string");
-    line("rows of input, each of which every job has read", verdict.rows);
+    line("Input rows", verdict.rows);
     for (job, records) in &verdict.records {
-        line(&format!("committed records of job `{job}`, compared with what they must be"), *records as u64);
+        line(&format!("Committed records of the job `{job}`"), *records as u64);
     }
-    line("of them written more than once, by the one sink that may", verdict.reprocessed);
-    line("snapshots of which every byte was read", verdict.snapshots);
-    line("answers to clients that fit one order", decisions.operations as u64);
-    line("quotas, requests and savepoints that these were about", decisions.keys as u64);
-    write!(page, "\n{FOUND}").expect("a string");
+    line("Duplicates in the at-least-once sink", verdict.reprocessed);
+    line("Snapshots verified byte by byte", verdict.snapshots);
+    line("Client operations checked for linearizability", decisions.operations as u64);
+    line("Quotas, requests and savepoints in those operations", decisions.keys as u64);
     page
 }
 

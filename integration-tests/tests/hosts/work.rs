@@ -12,7 +12,7 @@ use weir_types::store::Isolation;
 use weir_types::stream::StreamCut;
 
 use crate::feed::{self, Feed};
-use crate::workloads::{ALL, Workload};
+use crate::workloads::{ALL, BACKPRESSURED, Workload};
 
 /// How long a healed cluster may take until all jobs have gone on and checkpoints cover all of their input: seconds, but on a
 /// machine that others use too.
@@ -30,12 +30,13 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    /// Starts the input and submits the jobs, all of which have read something when this returns.
-    pub(crate) async fn start(hosts: &mut Hosts) -> Self {
+    /// Starts the input and submits the jobs, all of which have read something when this returns. Only a long run has
+    /// the backpressured job, because that job occupies the processors.
+    pub(crate) async fn start(hosts: &mut Hosts, is_long: bool) -> Self {
         let feed = Feed::start(hosts).await;
         feed::appended(&store(hosts).await, 1).await;
         let mut jobs = Vec::new();
-        for workload in ALL {
+        for workload in ALL.iter().chain(is_long.then_some(&BACKPRESSURED)) {
             let script = hosts.write(&format!("{}.sql", workload.name), &workload.script());
             let submitted = hosts.weir_json(&["run", "-d", "-p", "2", &script]).await;
             jobs.push((workload, submitted["id"].as_str().expect("a job id").to_owned()));
@@ -76,8 +77,9 @@ pub(crate) async fn store(hosts: &Hosts) -> StoreClient {
 async fn covers(mut client: Client, job: String, ends: StreamCut) {
     let deadline = Instant::now() + RECOVERY_MAX;
     let is_behind = |cut: &pb::SourceCut| {
-        let partition = parse_partition(&cut.split).expect("a partition");
-        ends.get(partition).is_some_and(|end| cut.offset < end.0)
+        // A generator's split has no end to reach.
+        let end = parse_partition(&cut.split).ok().and_then(|partition| ends.get(partition));
+        end.is_some_and(|end| cut.offset < end.0)
     };
     loop {
         // It fails while the job restarts.

@@ -22,7 +22,7 @@ pub(crate) struct Workload {
     pub(crate) check: fn(u64, &[Vec<Value>]) -> u64,
 }
 
-/// All of them.
+/// The jobs of every run.
 pub(crate) const ALL: &[Workload] = &[
     Workload {
         name: "totals",
@@ -90,7 +90,41 @@ pub(crate) const ALL: &[Workload] = &[
         streams: &["test/podiums"],
         check: podiums,
     },
+    Workload {
+        name: "archive",
+        // The join keeps every row with 500 bytes of hashes, and finds it again when the job is twice as old.
+        script: "
+            CREATE TABLE archive (id BIGINT, earlier BIGINT, reading BIGINT, is_intact BOOLEAN)
+            WITH ('connector' = 'stream-store', 'stream' = 'test/archive', 'sink.partitions' = '2',
+                'sink.delivery-guarantee' = 'exactly-once');
+            CREATE VIEW hashed AS SELECT id, reading, SHA512(CAST(id AS STRING)) || SHA512(CAST(id + 1 AS STRING))
+                || SHA512(CAST(id + 2 AS STRING)) || SHA512(CAST(id + 3 AS STRING)) AS hashes FROM readings;
+            INSERT INTO archive
+            SELECT later.id, hashed.id, hashed.reading, POSITION(SHA512(CAST(later.id / 2 + 3 AS STRING)) IN hashes) = 385
+            FROM readings AS later JOIN hashed ON later.id / 2 = hashed.id;",
+        streams: &["test/archive"],
+        check: archive,
+    },
 ];
+
+/// A job whose generator is always faster than the operator after its exchange, which hashes 64 KB for every row. It counts the
+/// generated rows before and after that exchange.
+pub(crate) const BACKPRESSURED: Workload = Workload {
+    name: "backpressured",
+    script: "
+        CREATE TABLE numbers (id BIGINT, k AS MOD(id, 4), arrived AS PROCTIME()) WITH ('connector' = 'datagen',
+            'rows-per-second' = '1000000', 'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '1000000000');
+        CREATE TABLE counts (place STRING, k BIGINT, n BIGINT, total BIGINT, digest STRING)
+        WITH ('connector' = 'stream-store', 'stream' = 'test/counts', 'format' = 'debezium-json',
+            'key.fields' = 'k', 'sink.delivery-guarantee' = 'exactly-once');
+        INSERT INTO counts
+        SELECT 'before', k, COUNT(*), SUM(id), '' FROM numbers GROUP BY k
+        UNION ALL
+        SELECT 'after', k, MAX(n), SUM(id), MAX(MD5(REPEAT(LPAD(CAST(n AS STRING), 16, '0'), 4000)))
+        FROM (SELECT k, id, COUNT(*) OVER (PARTITION BY k ORDER BY arrived) AS n FROM numbers) GROUP BY k;",
+    streams: &["test/counts"],
+    check: backpressured,
+};
 
 /// The input as all jobs declare it.
 pub(crate) const INPUT: &str = "
@@ -196,6 +230,30 @@ fn podiums(count: u64, written: &[Vec<Value>]) -> u64 {
         })
     });
     same(&follow(&written[0], &key), &expected.collect());
+    0
+}
+
+/// Every row appears once, joined with the row that has half its id.
+fn archive(count: u64, written: &[Vec<Value>]) -> u64 {
+    let readings: Vec<Value> = chunks(count).flatten().map(|row| row["reading"].clone()).collect();
+    let mut joined: Vec<&Value> = written[0].iter().collect();
+    joined.sort_by_key(|row| id(row));
+    assert_eq!(joined.len() as u64, count);
+    for (id, row) in joined.into_iter().enumerate() {
+        assert_eq!(*row, json!({"id": id, "earlier": id / 2, "reading": readings[id / 2], "is_intact": true}));
+    }
+    0
+}
+
+/// The same rows were counted on both sides of the backpressured exchange.
+fn backpressured(_count: u64, written: &[Vec<Value>]) -> u64 {
+    let counts = follow(&written[0], &["place", "k"]);
+    assert_eq!(counts.len(), 8);
+    for k in 0..4 {
+        let before = &counts[&format!("\"before\" {k}")];
+        let after = &counts[&format!("\"after\" {k}")];
+        assert_eq!((&before["n"], &before["total"]), (&after["n"], &after["total"]), "key {k}");
+    }
     0
 }
 
