@@ -43,6 +43,8 @@ struct View {
     has_epoch_cache: bool,
     /// The broker that the controller has fenced, as far as this broker knows.
     fenced: Option<usize>,
+    /// Whether the broker closes connections instead of answering.
+    is_down: bool,
 }
 
 /// Stands for a record that compaction has removed, without a trace of its epoch.
@@ -91,6 +93,9 @@ impl Brokers {
         loop {
             let mut request = vec![0; stream.read_u32().await? as usize];
             stream.read_exact(&mut request).await?;
+            if self.views.lock()[id].is_down {
+                return Ok(());
+            }
             let response = self.respond(id, request.into());
             stream.write_all(&[&(response.len() as u32).to_be_bytes()[..], &response].concat()).await?;
         }
@@ -182,6 +187,7 @@ impl View {
             log: vec![(0, 1), (0, 2), (0, 3), (0, 4)],
             has_epoch_cache: true,
             fenced: None,
+            is_down: false,
         }
     }
 
@@ -252,10 +258,15 @@ async fn listen() -> TcpListener {
 }
 
 fn client(bootstrap: &str) -> Client {
+    client_with_timeout(bootstrap, "60000")
+}
+
+fn client_with_timeout(bootstrap: &str, timeout_ms: &str) -> Client {
     let properties = [
         ("bootstrap.servers", bootstrap),
         ("metadata.max.age.ms", "50"),
         ("retry.backoff.ms", "10"),
+        ("default.api.timeout.ms", timeout_ms),
         ("socket.connection.setup.timeout.ms", "3600000"),
     ];
     let properties = BTreeMap::from(properties.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -396,4 +407,13 @@ async fn an_offset_beyond_the_log_of_a_deposed_leader_is_read_from_the_new_one()
     brokers.views.lock()[1] = View { fenced: Some(0), ..View::elected(4) };
     let (values, _) = read(&mut brokers.reader(Position::at(5)), 2).await.unwrap();
     assert_eq!(values, [12, 13]);
+}
+
+#[tokio::test]
+async fn the_view_of_a_minority_of_brokers_is_not_trusted() {
+    let brokers = Brokers::start(View::initial()).await;
+    brokers.views.lock()[1] = View { is_down: true, ..View::elected(4) };
+    let client = client_with_timeout(&format!("127.0.0.1:{}", brokers.ports[0]), "2000");
+    let error = client.avoid_fenced_brokers().await.unwrap_err();
+    assert_eq!(error.code, weir_types::Code::Unavailable);
 }
