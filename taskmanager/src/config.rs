@@ -136,7 +136,7 @@ impl Default for ExchangeConfig {
             advertised_address: None,
             channel_bytes: ByteSize::mib(1),
             window: ByteSize::mib(2),
-            debloat_target: TimeSpan::secs(0),
+            debloat_target: TimeSpan::secs(1),
             deploy_timeout: TimeSpan::secs(30),
             connect_timeout: TimeSpan::secs(5),
         }

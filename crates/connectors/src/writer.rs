@@ -238,7 +238,7 @@ async fn drive<P>(
         match command {
             Command::Write { piece, bytes } => {
                 output.write(piece).await?;
-                shared.debloater.lock().record(bytes, Instant::now().into_std());
+                shared.debloater.lock().record(bytes, None, Instant::now().into_std());
                 shared.queued_bytes.fetch_sub(bytes, Ordering::AcqRel);
                 shared.room.notify_one();
             }

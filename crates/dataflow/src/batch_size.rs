@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::debloat::{DebloatTarget, Debloater};
@@ -44,13 +45,20 @@ pub struct BatchSizer {
     size: BatchSize,
     debloater: Debloater,
     fan_out: usize,
+    /// The consumer's total load when it took the previous batch.
+    previous_load: Duration,
 }
 
 impl BatchSizer {
     /// Returns a sizer for batches of up to `rows_max` rows. If each batch is divided among several channels, `fan_out` is their
     /// number: the smallest batch then has enough rows for all of them.
     pub fn new(target: DebloatTarget, rows_max: usize, fan_out: usize) -> Self {
-        let sizer = Self { size: BatchSize::fixed(rows_max), debloater: target.for_batches(), fan_out: fan_out.max(1) };
+        let sizer = Self {
+            size: BatchSize::fixed(rows_max),
+            debloater: target.for_batches(),
+            fan_out: fan_out.max(1),
+            previous_load: Duration::ZERO,
+        };
         sizer.publish(SMALLEST_BATCH_ROWS);
         sizer
     }
@@ -60,9 +68,11 @@ impl BatchSizer {
         &self.size
     }
 
-    /// Records that a batch of `rows` rows and `bytes` bytes was consumed.
-    pub fn record(&mut self, rows: usize, bytes: usize, now: Instant) {
-        self.debloater.record(rows, now.into_std());
+    /// Records that a batch of `rows` rows and `bytes` bytes was consumed. `total_load` is the time for which the consumer has been busy or
+    /// backpressured since it started, if it measures that time.
+    pub fn record(&mut self, rows: usize, bytes: usize, total_load: Option<Duration>, now: Instant) {
+        let load = total_load.map(|total| total.saturating_sub(std::mem::replace(&mut self.previous_load, total)));
+        self.debloater.record(rows, load, now.into_std());
         let rows_min = SMALLEST_BATCH_BYTES.saturating_mul(rows).checked_div(bytes).unwrap_or(SMALLEST_BATCH_ROWS);
         self.publish(rows_min.clamp(1, SMALLEST_BATCH_ROWS));
     }
@@ -75,8 +85,6 @@ impl BatchSizer {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const TARGET: DebloatTarget = DebloatTarget::new(Duration::from_secs(1));
@@ -86,7 +94,7 @@ mod tests {
         let mut sizer = BatchSizer::new(TARGET, 8192, 1);
         let now = Instant::now();
         for (row_bytes, expected) in [(8, 32), (1024, 4), (1 << 20, 1)] {
-            sizer.record(1, row_bytes, now);
+            sizer.record(1, row_bytes, None, now);
             assert_eq!(sizer.size().rows(), expected);
         }
     }

@@ -3,9 +3,14 @@
 //! A checkpoint barrier cannot overtake buffered rows, so a buffer that is bounded only in bytes delays the barrier for longer the
 //! slower its consumer is. A [`Debloater`] bounds the buffer in time instead.
 //!
-//! Throughput is measured against elapsed time, including the time in which the consumer was idle. A buffer is therefore small when a
-//! job starts or a burst follows a quiet period, and it grows exponentially for as long as the consumer keeps up. Measuring only busy
-//! time would let a burst fill every buffer before the first sign of backpressure.
+//! Two bounds apply:
+//!
+//! - A buffer holds no more than its consumer has taken recently. It is therefore small when a job starts or a burst follows a quiet
+//!   period, and it doubles with each batch for as long as the consumer keeps up. Otherwise a burst would fill every buffer before the
+//!   first sign of backpressure.
+//! - A buffer holds no more than its consumer processes in a given time of *load*, which is the time in which the consumer is busy or
+//!   backpressured. The time in which it waits for its thread is excluded. In a slot with many subtasks, that wait consists of their
+//!   fixed costs per batch, so smaller batches would not shorten it and would only lower the throughput.
 
 use std::time::{Duration, Instant};
 
@@ -50,27 +55,33 @@ impl DebloatTarget {
 pub struct Debloater {
     /// The time in which the buffer's contents should be consumed. Zero disables debloating.
     drain_time: Duration,
-    /// The exponentially weighted moving average of the throughput, per second.
-    throughput: f64,
+    /// The exponentially decaying sum of the consumed amounts.
+    recent_amount: f64,
+    /// The consumer's load in seconds, which decays at the same rate.
+    recent_load: f64,
     updated_at: Option<Instant>,
 }
 
 impl Debloater {
     fn new(drain_time: Duration) -> Self {
-        Self { drain_time, throughput: 0.0, updated_at: None }
+        Self { drain_time, recent_amount: 0.0, recent_load: 0.0, updated_at: None }
     }
 
-    /// Records that the consumer has taken `amount` since the previous call.
-    pub fn record(&mut self, amount: usize, now: Instant) {
+    /// Records that the consumer has taken `amount` since the previous call. If its `load` in that time is unknown, it is assumed to
+    /// have been busy throughout.
+    pub fn record(&mut self, amount: usize, load: Option<Duration>, now: Instant) {
         if self.drain_time.is_zero() {
             return;
         }
         let time_constant = self.drain_time.as_secs_f64() * AVERAGING_FACTOR;
         let elapsed = self.updated_at.replace(now).map_or(0.0, |then| now.duration_since(then).as_secs_f64());
-        let weight = -(-elapsed / time_constant).exp_m1();
-        // The amount is spread over the elapsed time, so one slow batch is enough to correct the estimate.
-        let weight_per_second = if elapsed > 0.0 { weight / elapsed } else { 1.0 / time_constant };
-        self.throughput = self.throughput * (1.0 - weight) + amount as f64 * weight_per_second;
+        let age = elapsed / time_constant;
+        let decayed = -(-age).exp_m1();
+        // New values are spread over the elapsed time, so one slow batch is enough to correct the estimate.
+        let weight = if age > 0.0 { decayed / age } else { 1.0 };
+        let add = |sum: f64, value: f64| sum * (1.0 - decayed) + value * weight;
+        self.recent_amount = add(self.recent_amount, amount as f64);
+        self.recent_load = load.map_or(time_constant, |load| add(self.recent_load, load.as_secs_f64()));
     }
 
     /// Returns the amount that the buffer should hold, between `min` and `max`. If the two conflict, `max` applies.
@@ -78,7 +89,8 @@ impl Debloater {
         if self.drain_time.is_zero() {
             return max;
         }
-        let consumed_in_time = (self.throughput * self.drain_time.as_secs_f64()) as usize;
+        let drain_time = self.drain_time.as_secs_f64();
+        let consumed_in_time = (self.recent_amount * drain_time / self.recent_load.max(drain_time)) as usize;
         consumed_in_time.max(min).min(max)
     }
 }
@@ -95,29 +107,32 @@ mod tests {
     struct Consumer {
         debloater: Debloater,
         now: Instant,
+        /// The time that other subtasks occupy its thread between two batches.
+        others: Duration,
     }
 
     impl Consumer {
         fn new(target: DebloatTarget) -> Self {
-            Self { debloater: target.for_batches(), now: Instant::now() }
+            Self { debloater: target.for_batches(), now: Instant::now(), others: Duration::ZERO }
         }
 
         /// Consumes `batches` batches, and returns the size of the next one.
         fn consume(&mut self, batches: usize, per_batch: Duration, per_row: Duration) -> usize {
             for _ in 0..batches {
                 let rows = self.debloater.limit(MIN, MAX);
-                self.now += per_batch + per_row * u32::try_from(rows).unwrap();
-                self.debloater.record(rows, self.now);
+                let load = per_batch + per_row * u32::try_from(rows).unwrap();
+                self.now += load + self.others;
+                self.debloater.record(rows, Some(load), self.now);
             }
             self.debloater.limit(MIN, MAX)
         }
     }
 
     #[test]
-    fn a_fast_consumer_gets_full_batches_after_thirty_small_ones() {
+    fn a_fast_consumer_gets_full_batches_after_ten_small_ones() {
         let mut consumer = Consumer::new(TARGET);
         assert_eq!(consumer.debloater.limit(MIN, MAX), MIN);
-        assert_eq!(consumer.consume(30, Duration::from_micros(20), Duration::from_nanos(100)), MAX);
+        assert_eq!(consumer.consume(10, Duration::from_micros(20), Duration::from_nanos(100)), MAX);
     }
 
     #[test]
@@ -137,7 +152,24 @@ mod tests {
     fn a_burst_after_a_quiet_period_starts_with_small_batches() {
         let mut consumer = Consumer::new(TARGET);
         consumer.consume(100, Duration::ZERO, Duration::from_micros(1));
-        assert_eq!(consumer.consume(1, Duration::from_secs(60), Duration::ZERO), MIN);
+        consumer.now += Duration::from_secs(60);
+        assert_eq!(consumer.consume(1, Duration::ZERO, Duration::ZERO), 68);
+    }
+
+    #[test]
+    fn waiting_for_a_shared_thread_does_not_keep_batches_small() {
+        let mut consumer = Consumer { others: Duration::from_millis(200), ..Consumer::new(TARGET) };
+        assert_eq!(consumer.consume(16, Duration::from_millis(5), Duration::from_micros(1)), MAX);
+    }
+
+    #[test]
+    fn a_consumer_of_unknown_load_gets_the_amount_that_it_took_in_an_eighth_of_the_target() {
+        let mut debloater = TARGET.for_batches();
+        let start = Instant::now();
+        for step in 0..1000 {
+            debloater.record(80, None, start + Duration::from_millis(10) * step);
+        }
+        assert!((999..=1000).contains(&debloater.limit(MIN, MAX)));
     }
 
     #[test]

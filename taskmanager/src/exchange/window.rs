@@ -31,7 +31,7 @@ impl CreditWindow {
     /// Records that an element of this cost was handed to the subtask.
     pub(super) fn consume(&mut self, cost: i64, now: Instant) {
         self.outstanding -= cost;
-        self.debloater.record(usize::try_from(cost).unwrap_or(0), now);
+        self.debloater.record(usize::try_from(cost).unwrap_or(0), None, now);
     }
 
     /// Returns the credits to grant now, if any. `is_drained` says that no element is queued, so the sender may be waiting.

@@ -7,11 +7,13 @@
 //! control elements is bounded too.
 //!
 //! A debloated channel is also bounded in rows, by its receiver's throughput, and it delivers a larger batch in several slices.
+//! Small batches that have queued up are delivered as one, so that a receiver that is behind pays its fixed cost per batch less often.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use tokio::time::Instant;
@@ -27,6 +29,9 @@ const BATCH_BYTES_MIN: usize = 256;
 
 /// How many control elements may wait.
 const CONTROLS_MAX: usize = 64;
+
+/// Batches are copied together up to this many rows. The fixed cost of a larger batch does not outweigh the copy.
+const COALESCED_ROWS_MAX: usize = 2048;
 
 /// Creates a channel that has room as long as it holds less than `bytes_max`.
 pub fn channel(bytes_max: usize, memory: Arc<MemoryBudget>) -> (ChannelSender, ChannelReceiver) {
@@ -47,6 +52,7 @@ pub fn debloated_channel(
             bytes: 0,
             rows: 0,
             sizer,
+            coalesces: target != DebloatTarget::OFF,
             is_head_sliced: false,
             controls: 0,
             tail: Tail::Open,
@@ -57,7 +63,7 @@ pub fn debloated_channel(
         bytes_max: bytes_max.max(1),
         memory,
     });
-    (ChannelSender { shared: Arc::clone(&shared) }, ChannelReceiver { shared })
+    (ChannelSender { shared: Arc::clone(&shared) }, ChannelReceiver { shared, total_load: None })
 }
 
 struct Shared {
@@ -74,6 +80,7 @@ struct Queue {
     bytes: usize,
     rows: usize,
     sizer: BatchSizer,
+    coalesces: bool,
     /// Whether the first element is the rest of a batch whose first rows were delivered.
     is_head_sliced: bool,
     controls: usize,
@@ -85,6 +92,8 @@ struct Queue {
 /// An element that has left the queue.
 struct Popped {
     element: Element,
+    /// Batches to append to the element's batch.
+    following: Vec<Batch>,
     cost: usize,
     is_slice: bool,
 }
@@ -92,7 +101,12 @@ struct Popped {
 impl Popped {
     /// A slice is compacted, because its string views would keep the bytes of the whole batch alive and send them over the network.
     fn into_element(mut self) -> Result<Element> {
-        if let Some(batch) = self.element.batch_mut().filter(|_| self.is_slice) {
+        let Some(batch) = self.element.batch_mut() else { return Ok(self.element) };
+        if !self.following.is_empty() {
+            self.following.insert(0, batch.clone());
+            *batch = Batch::concat(&self.following)?;
+        }
+        if self.is_slice {
             *batch = batch.clone().compact()?;
         }
         Ok(self.element)
@@ -139,27 +153,47 @@ impl Queue {
     }
 
     /// Removes the next element, or the first rows of a batch that exceeds the current batch size.
-    fn pop(&mut self) -> Option<Popped> {
+    fn pop(&mut self, total_load: Option<Duration>) -> Option<Popped> {
         let (mut element, mut cost) = self.elements.pop_front()?;
         let Some(batch) = element.batch_mut() else {
             self.controls -= 1;
-            return Some(Popped { element, cost, is_slice: false });
+            return Some(Popped { element, following: Vec::new(), cost, is_slice: false });
         };
         let whole_rows = batch.len();
         // An update has two rows.
-        let rows = batch.cut_within(self.sizer.size().rows().max(2));
+        let mut rows = batch.cut_within(self.sizer.size().rows().max(2));
         let is_slice = std::mem::replace(&mut self.is_head_sliced, rows < whole_rows) || rows < whole_rows;
+        let mut following = Vec::new();
         if rows < whole_rows {
             let rest = batch.slice(rows, whole_rows - rows);
             *batch = batch.slice(0, rows);
             let rest_cost = cost - cost * rows / whole_rows;
             cost -= rest_cost;
             self.elements.push_front((element.with_batch(rest), rest_cost));
+        } else if self.coalesces {
+            let rows_max = self.sizer.size().rows().min(COALESCED_ROWS_MAX);
+            while let Some((batch, batch_cost)) = self.pop_batch_like(&element, rows_max.saturating_sub(rows)) {
+                rows += batch.len();
+                cost += batch_cost;
+                following.push(batch);
+            }
         }
         self.bytes -= cost;
         self.rows -= rows;
-        self.sizer.record(rows, cost, Instant::now());
-        Some(Popped { element, cost, is_slice })
+        self.sizer.record(rows, cost, total_load, Instant::now());
+        Some(Popped { element, following, cost, is_slice })
+    }
+
+    /// Removes the next element if it has at most `rows_max` rows, and their lateness is judged like that of the rows in `previous`.
+    fn pop_batch_like(&mut self, previous: &Element, rows_max: usize) -> Option<(Batch, usize)> {
+        let (next, cost) = self.elements.pop_front_if(|(next, _)| match (previous, &*next) {
+            (Element::Batch(_), Element::Batch(batch)) => batch.len() <= rows_max,
+            (Element::Late { passed, .. }, Element::Late { batch, passed: next_passed }) => {
+                passed == next_passed && batch.len() <= rows_max
+            }
+            _ => false,
+        })?;
+        Some((next.batch()?.clone(), cost))
     }
 
     /// Merges event-time signals that would stand side by side; returns what is left to queue.
@@ -276,9 +310,15 @@ impl Drop for ChannelSender {
 /// The receiving end.
 pub struct ChannelReceiver {
     shared: Arc<Shared>,
+    total_load: Option<Duration>,
 }
 
 impl ChannelReceiver {
+    /// Sets the time for which the receiving subtask has been busy or backpressured since it started. The channel's size follows it.
+    pub fn set_total_load(&mut self, total_load: Duration) {
+        self.total_load = Some(total_load);
+    }
+
     /// The next element.
     ///
     /// # Errors
@@ -293,7 +333,7 @@ impl ChannelReceiver {
 
     fn recv_now(&mut self) -> Option<Result<Element>> {
         let mut queue = self.shared.lock();
-        let Some(popped) = queue.pop() else {
+        let Some(popped) = queue.pop(self.total_load) else {
             return match &queue.tail {
                 Tail::Open => None,
                 Tail::Ended => Some(Err(Error::internal("a channel was read after its end"))),

@@ -220,3 +220,22 @@ fn a_slice_never_separates_the_two_halves_of_an_update() {
     let first = received(&mut receiver).unwrap().unwrap();
     assert_eq!(first.batch().map(Batch::len), Some(31));
 }
+
+#[test]
+fn a_debloated_channel_coalesces_small_batches_but_not_across_barriers_or_degrees_of_lateness() {
+    let memory = MemoryBudget::unlimited();
+    let (mut sender, mut receiver) = debloated(&memory);
+    let on_time = |key| Element::Batch(batch(&[(key, 0)]));
+    let late = |key, passed| Element::Late { batch: batch(&[(key, 0)]), passed: Watermark(passed) };
+    for element in
+        [on_time(1), on_time(2), Element::Barrier(barrier(1)), on_time(3), late(4, 7), late(5, 7), late(6, 8)]
+    {
+        sender.push(element).unwrap();
+    }
+    let keys =
+        |element: Element| element.batch().map(|batch| values(&batch.rows).iter().map(|row| row.0).collect::<Vec<_>>());
+    let delivered: Vec<_> =
+        std::iter::from_fn(|| received(&mut receiver)).map(|element| keys(element.unwrap())).collect();
+    assert_eq!(delivered, [Some(vec![1, 2]), None, Some(vec![3]), Some(vec![4, 5]), Some(vec![6])]);
+    assert_eq!((receiver.bytes(), memory.used()), (0, 0));
+}

@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_types::Result;
@@ -245,13 +246,14 @@ pub struct InputGate {
     state: GateState,
     turn: usize,
     started: Instant,
+    total_load: Duration,
 }
 
 impl InputGate {
     /// A gate over these channels, all of one input.
     pub fn new(receivers: Vec<ChannelReceiver>) -> Self {
         let (state, inputs) = (GateState::new(receivers.len()), vec![0; receivers.len()]);
-        Self { subtask: None, inputs, state, receivers, turn: 0, started: Instant::now() }
+        Self { subtask: None, inputs, state, receivers, turn: 0, started: Instant::now(), total_load: Duration::ZERO }
     }
 
     /// The same gate, whose log says whose it is; `inputs` tells for each channel which input it belongs to.
@@ -270,6 +272,11 @@ impl InputGate {
         let alignment = self.state.alignment.as_ref()?;
         let arrived = self.state.channels.iter().filter(|channel| channel.aligned || channel.ended).count();
         Some((&alignment.barrier, arrived, self.state.channels.len()))
+    }
+
+    /// Adds time in which the subtask was busy or backpressured. The sizes of the channels follow it.
+    pub fn add_load(&mut self, load: Duration) {
+        self.total_load += load;
     }
 
     /// As [`GateState::cancel`].
@@ -316,6 +323,7 @@ impl InputGate {
                 continue;
             }
             let Some(receiver) = self.receivers.get_mut(channel) else { continue };
+            receiver.set_total_load(self.total_load);
             if let Poll::Ready(element) = receiver.poll_recv(cx) {
                 self.turn = (channel + 1) % count;
                 return Ok(Some((channel, element?)));

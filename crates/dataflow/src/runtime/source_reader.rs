@@ -93,6 +93,7 @@ pub struct SourceReader {
     idle: bool,
     ended: bool,
     rows_read: u64,
+    total_load: Duration,
 }
 
 /// Rows of a split.
@@ -133,6 +134,7 @@ impl SourceReader {
             idle: false,
             ended: false,
             rows_read: 0,
+            total_load: Duration::ZERO,
         }
     }
 
@@ -145,6 +147,11 @@ impl SourceReader {
     /// Whether all splits have been read to their ends.
     pub fn is_ended(&self) -> bool {
         self.ended
+    }
+
+    /// Adds time in which the subtask was busy or backpressured. The size of the source's batches follows it.
+    pub fn add_load(&mut self, load: Duration) {
+        self.total_load += load;
     }
 
     /// Rows read so far.
@@ -232,7 +239,7 @@ impl SourceReader {
             Found::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
                 let batch = Batch { rows, ops };
-                self.rules.sizer.record(batch.len(), batch.bytes(), now);
+                self.rules.sizer.record(batch.len(), batch.bytes(), Some(self.total_load), now);
                 self.read = Some(Read { split, rest: Rest::new(batch), next_offset, event_time_max_ms });
                 self.compute(now, work)?;
             }

@@ -133,7 +133,7 @@ impl Driver {
                     lane.failures = 0;
                     lane.written = Some(lane.written.flatten().or(offset));
                     state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());
-                    state.debloater.record(sent.parcel.filled.len(), Instant::now().into_std());
+                    state.debloater.record(sent.parcel.filled.len(), None, Instant::now().into_std());
                     if lane.is_empty() {
                         // A thousand quiet partitions would keep the room of as many batches.
                         lane.filling = Filling::default();

@@ -185,7 +185,7 @@ impl Lanes {
         if let Some(Numbered { block, has_lingered, .. }) = lane.in_flight.pop_front() {
             lane.acknowledged = Some(base_offset.plus(u64::from(block.record_count())));
             self.buffered_bytes = self.buffered_bytes.saturating_sub(block.payload().len());
-            self.debloater.record(block.payload().len(), now.into_std());
+            self.debloater.record(block.payload().len(), None, now.into_std());
             self.lingered -= usize::from(has_lingered);
         }
     }

@@ -26,10 +26,7 @@ const SCRIPT: &str = "
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_join_with_many_matches_is_checkpointed_rescaled_and_stopped_with_exact_results() {
-    let mut cluster = Cluster::start(0, 1);
-    for name in ["tm-1", "tm-2"] {
-        cluster.add_task_manager_with(name, 1, &["exchange.debloat_target=1s"]);
-    }
+    let cluster = Cluster::start(2, 1);
     let job = submit(&cluster, SCRIPT, &["-p", "2"]);
     has_read(&cluster, &job, ROWS_OF_A).await;
     cluster.weir_json(&["checkpoint", &job]);

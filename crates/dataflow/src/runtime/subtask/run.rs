@@ -60,7 +60,8 @@ impl Subtask {
         }
         info!(subtask = %self.id, "subtask running");
         let mut room = false;
-        let mut waiting_since = Instant::now();
+        let mut stepped_at = Instant::now();
+        let mut scheduled_at = stepped_at;
         loop {
             self.admit_barriers();
             if room && !self.work.is_empty() {
@@ -72,8 +73,10 @@ impl Subtask {
                     Turn::Cancel => return Ok(Outcome::Cancelled),
                     Turn::On => {}
                 }
-                (room, waiting_since) = (false, Instant::now());
+                room = false;
+                stepped_at = Instant::now();
                 tokio::task::yield_now().await;
+                scheduled_at = Instant::now();
             }
             match self.wake(room).await? {
                 Wake::Control(control) => {
@@ -84,12 +87,14 @@ impl Subtask {
                 Wake::SnapshotEnded => {}
                 Wake::Room => {
                     room = true;
-                    self.count_wait(waiting_since);
+                    self.count_wait(stepped_at, scheduled_at);
                 }
                 Wake::Gate(event) => self.on_gate(event),
                 Wake::Found(found) => {
                     if let Input::Source(reader) = &mut self.input {
-                        reader.on_found(found, Instant::now(), &mut self.work)?;
+                        let started = Instant::now();
+                        reader.on_found(found, started, &mut self.work)?;
+                        reader.add_load(started.elapsed());
                         self.rows_in = reader.rows_read();
                     }
                 }
@@ -422,15 +427,27 @@ impl Subtask {
         metrics.state_bytes.store(totals.state_bytes, Ordering::Relaxed);
         metrics.set_spill(totals.spill);
         metrics.watermark_ms.store(self.chain.watermark().0, Ordering::Relaxed);
-        metrics.busy_us.fetch_add(micros(started.elapsed()), Ordering::Relaxed);
+        let busy = started.elapsed();
+        metrics.busy_us.fetch_add(micros(busy), Ordering::Relaxed);
+        self.add_load(busy);
     }
 
-    /// Room has come: the wait was back pressure, and no idleness of the source.
-    fn count_wait(&mut self, since: Instant) {
-        let waited = since.elapsed();
-        self.metrics.backpressured_us.fetch_add(micros(waited), Ordering::Relaxed);
+    /// Accounts for the wait since the last step, now that the outputs accept rows again. Until `scheduled_at`, other subtasks had
+    /// the thread; only the remainder is backpressure. Neither part counts as idleness of the source.
+    fn count_wait(&mut self, stepped_at: Instant, scheduled_at: Instant) {
+        let now = Instant::now();
+        let backpressured = now - scheduled_at;
+        self.metrics.backpressured_us.fetch_add(micros(backpressured), Ordering::Relaxed);
+        self.add_load(backpressured);
         if let Input::Source(reader) = &mut self.input {
-            reader.resume_after(waited);
+            reader.resume_after(now - stepped_at);
+        }
+    }
+
+    fn add_load(&mut self, load: Duration) {
+        match &mut self.input {
+            Input::Gate(gate) => gate.add_load(load),
+            Input::Source(reader) => reader.add_load(load),
         }
     }
 }
