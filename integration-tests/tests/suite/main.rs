@@ -6,6 +6,7 @@ mod access;
 mod commands;
 mod failures;
 mod jobmanagers;
+mod manual;
 mod released;
 mod results;
 mod snapshots;
