@@ -1,4 +1,4 @@
-//! Processing time: what the machine's clock shows, in milliseconds since the epoch.
+//! Processing time, which is the time on the machine's clock in milliseconds since the epoch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

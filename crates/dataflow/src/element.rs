@@ -1,4 +1,5 @@
-//! What flows between operators. Order within one channel is kept; nothing is said across channels.
+//! The stream elements that flow between operators. Elements keep their order within a channel, but there is no order
+//! across channels.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! The dataflow: elements, channels, input gates, operators and chains, exchanges, and the task loop that drives one
-//! subtask. Connectors implement [`source::Source`] and [`sink::Sink`]; a TaskManager wires subtasks to its network.
+//! The dataflow engine: stream elements, channels, input gates, operators, chains, exchanges, and the task loop that
+//! drives a subtask.
 //!
-//! - `operators`: what computes: filters, aggregates, joins, windows;
-//! - `runtime`: what drives them: chains, channels, gates, exchanges, subtasks.
+//! Connectors implement [`source::Source`] and [`sink::Sink`]. A TaskManager connects subtasks to its network.
+//!
+//! - `operators` contains the computations: filters, aggregates, joins and windows.
+//! - `runtime` contains the code that runs them: chains, channels, input gates, exchanges and subtasks.
 
 pub mod batch_size;
 pub mod clock;

@@ -1,7 +1,8 @@
-//! The contract of an operator within a chain.
+//! The traits that an operator in a chain implements.
 //!
-//! Operators are synchronous and never block: a chain passes batches on by function calls, and its task loop waits for
-//! room downstream between calls. An operator with much to emit at once (a window that fires) emits it in steps.
+//! Operators are synchronous and never block. A chain passes batches from one operator to the next by function calls,
+//! and the task loop handles backpressure by waiting between calls. An operator that has a large amount of output, such
+//! as a window that fires, emits it in steps.
 
 use std::task::{Context, Poll};
 
@@ -15,17 +16,19 @@ use weir_types::graph::Output;
 use crate::element::{Batch, Watermark};
 use crate::operators::portion::Portion;
 
-/// Where an operator's results go: the next operators of the chain and the exchanges.
+/// Receives an operator's output and forwards it to the next operators of the chain and to the exchanges.
 pub trait Collector {
-    /// Passes rows on.
+    /// Emits a batch of rows on the given output.
     ///
     /// # Errors
-    /// Whatever an operator further down the chain returns; the subtask fails with it.
+    /// Returns the error of a downstream operator in the chain, which fails the subtask.
     fn emit(&mut self, output: Output, batch: Batch) -> Result<()>;
 
-    /// The event time that the partition of the rows that are being processed had passed before them: a row that waits for no
-    /// later one is late, whether the operator's watermark has come so far or not. So it does not matter how rows are cut into
-    /// batches, nor how far other partitions are. [`Watermark::MIN`]: none of the rows is late.
+    /// Returns the watermark that the source partition of the current rows had reached before it delivered them.
+    ///
+    /// A row is late if this watermark has passed the time that the row would wait for, even if the operator's own
+    /// watermark has not. Lateness therefore depends neither on batch boundaries nor on the progress of other
+    /// partitions. [`Watermark::MIN`] means that none of the rows is late.
     fn passed(&self) -> Watermark {
         Watermark::MIN
     }
@@ -35,24 +38,26 @@ pub trait Collector {
     fn forget_passed(&mut self) {}
 }
 
-/// Whether an operator has more to emit for the same watermark or the same rows.
+/// Whether an operator has more output for the current watermark or the current batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Call again after there is room downstream.
+    /// The operator must be called again when there is capacity downstream.
     More,
-    /// All was emitted; the watermark may be passed on, the next rows may come.
+    /// The operator has emitted everything. The caller may forward the watermark or deliver the next batch.
     Done,
 }
 
-/// Resolves when what was open at a barrier is settled. An error: it never will be, as the operator is gone.
+/// Resolves when the work that was pending at a barrier has finished. An error means that the operator was dropped
+/// before that.
 pub type Settled = tokio::sync::oneshot::Receiver<()>;
 
-/// What an operator hands over in the synchronous part of a snapshot. Cheap: pages are shared, not copied.
+/// The state that an operator returns in the synchronous part of a snapshot. It is cheap to create, because pages are
+/// shared rather than copied.
 #[derive(Debug, Default)]
 pub struct Frozen {
-    /// State tables as of the barrier.
+    /// The in-memory state tables as of the barrier.
     pub tables: Vec<FrozenTable>,
-    /// Those that are on the disk instead.
+    /// The state tables that have been spilled to disk.
     pub spilled: Vec<FrozenSpill>,
     /// The rest of the state, if the barrier has arrived during a lazy restore.
     pub unrestored: Option<Unrestored>,
@@ -68,234 +73,320 @@ pub struct Unrestored {
 }
 
 impl Frozen {
-    /// State that is all in memory.
+    /// Creates the frozen state of an operator whose tables are all in memory.
     pub fn of(tables: Vec<FrozenTable>) -> Self {
         Self { tables, ..Self::default() }
     }
 
-    /// Whether there is no table.
+    /// Returns whether there is no state, whether in memory, spilled or unrestored.
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.spilled.is_empty() && self.unrestored.is_none()
     }
 }
 
-/// What an operator holds.
+/// The part of an operator's memory that spilling can release.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Spillable {
-    /// Bytes of its state in memory that it can move to the disk.
+    /// The number of bytes of in-memory state that the operator can spill to disk.
     pub bytes: u64,
-    /// The hash of a key that has much of the others.
+    /// The hash of a key that accounts for much of the state that cannot be spilled.
     pub large_key: Option<u64>,
 }
 
-/// An operator of a chain.
+/// One step of an operator chain, such as a filter, a join or an aggregation.
+///
+/// The task loop makes all calls on the subtask's compute thread. A method that returns [`Progress::More`] has done one
+/// bounded step, and the loop waits for downstream capacity and for [`Operator::poll_ready`] before the next step. Only
+/// `restore`, `process`, `advance` and `freeze` have no default implementation.
+///
+/// # Sample sequence of calls
+///
+/// An operator is restored and then receives a batch, a watermark and a barrier. The sequence omits `poll_ready` and
+/// the methods that only report a value, such as `state_bytes`.
+///
+/// ```text
+/// restore(rows)                    once per batch of stored rows,
+/// make_room() -> Done                each followed by a chance to spill
+/// restored(horizon)                all keys are complete
+/// make_room() -> Done
+///
+/// fetch(0, batch) -> batch.len()   a batch arrives, and its state is in memory
+/// forget_old() -> Done             no expired state is left
+/// portion(batch) -> All
+/// process_input(0, batch) -> More  emits the first part of the output
+/// resume() -> Done                 emits the rest, once there is capacity
+///
+/// advance(watermark) -> More       a watermark arrives; emits one batch of results
+/// advance(watermark) -> Done       emits the rest; the watermark is forwarded
+///
+/// forget_old() -> Done             a barrier has arrived on all inputs
+/// prepare_freeze() -> Done
+/// settling() -> None
+/// horizon()
+/// freeze(since, memory)            the barrier is forwarded; the state is written in the background
+/// ```
 pub trait Operator {
-    /// Takes back some rows of its state, before anything else; called only if the job was restored from a snapshot
-    /// that holds some. They come in the order of [`weir_state::StateReader`].
+    /// Loads one batch of rows into the operator's state. Batches arrive in the order of [`weir_state::StateReader`].
+    ///
+    /// If the job starts from a snapshot that has state for this operator, the rows of a key are restored before the
+    /// operator processes any input for that key. A [`Keyed`] operator also receives spilled and lazily restored keys
+    /// through this method, between input batches.
     ///
     /// # Errors
-    /// `CORRUPT` or `FAILED_PRECONDITION` if the state does not fit.
+    /// Returns `CORRUPT` or `FAILED_PRECONDITION` if the stored state does not match the operator.
     fn restore(&mut self, state: RestoredRows) -> Result<()>;
 
-    /// All rows of the keys are back that have come since this was called last, if any: makes of them what needs all, and goes
-    /// on from where the results of its keys were released.
+    /// Called when every key passed to [`Operator::restore`] since the last call is complete. There may be no such key.
+    ///
+    /// The operator rebuilds here any structure that needs all rows of a key. Results up to the horizon were emitted
+    /// before the snapshot and must not be emitted again.
     ///
     /// # Errors
-    /// As [`Operator::restore`].
+    /// Returns the same errors as [`Operator::restore`].
     fn restored(&mut self, _horizon: Horizon) -> Result<()> {
         Ok(())
     }
 
-    /// Moves state to the disk if memory is short. It is also called after every [`Operator::restore`]. While it answers [`Progress::More`], it is
-    /// called again once [`Operator::poll_ready`] is.
+    /// Spills state to disk if memory is low.
+    ///
+    /// The chain calls this after every [`Operator::restore`]. While it returns [`Progress::More`], the chain waits for
+    /// [`Operator::poll_ready`] and calls it again.
     ///
     /// # Errors
-    /// `IO`, `RESOURCE_EXHAUSTED`.
+    /// Returns `IO` or `RESOURCE_EXHAUSTED` if the state cannot be spilled.
     fn make_room(&mut self) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
-    /// Gets ready for a barrier, as [`Operator::make_room`] does for rows.
+    /// Does the disk work that must precede [`Operator::freeze`]. The barrier waits, and the call is repeated, while
+    /// this returns [`Progress::More`].
     ///
     /// # Errors
-    /// As that.
+    /// Returns the same errors as [`Operator::make_room`].
     fn prepare_freeze(&mut self) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
-    /// For how many of the first rows of a batch the state is in memory. If for none, it is being fetched, and this is asked again
-    /// once [`Operator::poll_ready`] is.
+    /// Returns the number of leading rows of a batch whose state is in memory.
+    ///
+    /// The chain delivers only those rows and asks again for the rest. Zero means that the state is being read from
+    /// disk; the chain then waits for [`Operator::poll_ready`] before it asks again.
     ///
     /// # Errors
-    /// As [`Operator::make_room`] and [`Operator::advance`].
+    /// Returns the same errors as [`Operator::make_room`] and [`Operator::advance`].
     fn fetch(&mut self, _input: usize, batch: &Batch, _out: &mut dyn Collector) -> Result<usize> {
         Ok(batch.len())
     }
 
-    /// Ready unless it waits for a disk.
+    /// Returns `Poll::Pending` while the operator waits for disk I/O.
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<()> {
         Poll::Ready(())
     }
 
-    /// Forgets some of the state whose time to live is over. Before rows and before barriers that is done until nothing is left, with
-    /// time for others between the steps.
+    /// Removes a bounded amount of state whose TTL has expired.
+    ///
+    /// Before each batch and each barrier, the chain calls this until it returns [`Progress::Done`]. Other subtasks can
+    /// run between the calls.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` as far as state has to be written for it.
+    /// Returns `RESOURCE_EXHAUSTED` if the removal has to write state and there is no capacity for it.
     fn forget_old(&mut self) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
-    /// How much of a batch it takes at once, where what that leads to may be wide.
+    /// Returns the part of a batch that the operator accepts in one call. An operator whose output can be much larger
+    /// than its input uses this to bound its memory.
     ///
     /// # Errors
-    /// `INTERNAL` if the rows are not those that were planned.
+    /// Returns `INTERNAL` if the batch does not have the planned schema.
     fn portion(&self, _batch: &Batch) -> Result<Portion> {
         Ok(Portion::All)
     }
 
-    /// Processes rows.
+    /// Processes a batch of rows and emits the results to `out`.
     ///
     /// # Errors
-    /// For a failure of the job: an evaluation error, a null event time.
+    /// Returns an error that fails the job, for example an evaluation error or a null event time.
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()>;
 
-    /// Processes rows of one of its inputs. An operator with one input that never has much to emit at once needs
-    /// [`Operator::process`] alone; one with several is the head of its chain. It may emit in steps: while it answers
-    /// [`Progress::More`], only [`Operator::resume`] follows.
+    /// Processes a batch from the input with the given index. The default implementation calls [`Operator::process`].
+    ///
+    /// An operator overrides this if it has several inputs, in which case it is the head of its chain, or if it emits
+    /// its output in steps. After [`Progress::More`], the chain calls [`Operator::resume`] until that returns
+    /// [`Progress::Done`], and delivers no rows, watermarks or barriers in between.
     ///
     /// # Errors
-    /// As [`Operator::process`].
+    /// Returns the same errors as [`Operator::process`].
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         self.process(batch, out)?;
         Ok(Progress::Done)
     }
 
-    /// Emits more of what the last rows have led to, now that there is room downstream.
+    /// Emits the next part of the output for the last batch. Called when there is capacity downstream again.
     ///
     /// # Errors
-    /// As [`Operator::process`].
+    /// Returns the same errors as [`Operator::process`].
     fn resume(&mut self, _out: &mut dyn Collector) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
-    /// Advances event time to `watermark`: fires at most about one batch of results per call.
+    /// Advances event time to `watermark` and emits at most about one batch of the results that are due. While this
+    /// returns [`Progress::More`], it is called again with the same watermark.
     ///
     /// # Errors
-    /// As [`Operator::process`].
+    /// Returns the same errors as [`Operator::process`].
     fn advance(&mut self, watermark: Watermark, out: &mut dyn Collector) -> Result<Progress>;
 
-    /// Whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones watermarks, so that rows do not
-    /// wait with them.
+    /// Returns whether [`Operator::advance`] would wait for the end of a lazy restore. The caller then postpones
+    /// watermarks, so that they do not block the rows that follow them.
     fn defers_watermarks(&self) -> bool {
         false
     }
 
-    /// When the operator wants to hear of the clock, in milliseconds since the epoch; none: never.
+    /// Returns the time of the next processing-time timer in milliseconds since the epoch, or `None` if there is no
+    /// timer.
     fn timer_ms(&self) -> Option<i64> {
         None
     }
 
-    /// The clock has come to what [`Operator::timer_ms`] asked for. Emits as [`Operator::advance`] does.
+    /// Called when processing time has reached [`Operator::timer_ms`]. Emits results in steps, like
+    /// [`Operator::advance`].
     ///
     /// # Errors
-    /// As [`Operator::process`].
+    /// Returns the same errors as [`Operator::process`].
     fn on_clock(&mut self, _now_ms: i64, _out: &mut dyn Collector) -> Result<Progress> {
         Ok(Progress::Done)
     }
 
-    /// Up to where the results of its keys were released: event time, unless the operator goes by the clock or was
-    /// restored from subtasks that differed in it. None: no result waits for a time.
+    /// Returns the time up to which the results of the operator's keys have been emitted, or `None` if no result waits
+    /// for a time.
+    ///
+    /// The horizon equals the watermark, unless the operator uses processing time or was restored from subtasks that
+    /// had different watermarks.
     fn horizon(&self) -> Option<Horizon> {
         None
     }
 
-    /// How far behind the watermark, in ms, the times of rows may be that the operator emits; event time behind it stays so
-    /// much back.
+    /// Returns the maximum number of milliseconds by which the time of an emitted row can precede the watermark. The
+    /// chain holds back the downstream watermark by this amount.
     fn delay_ms(&self) -> i64 {
         0
     }
 
-    /// The synchronous part of a snapshot. Tables tell what has changed `since`, where that is known; pages that only the
-    /// snapshot still holds are counted in `memory`.
+    /// Performs the synchronous part of a snapshot and returns the state as of the barrier.
+    ///
+    /// Tables report their changes relative to `since` if they have tracked them. Pages that only the snapshot still
+    /// references are charged to `memory`.
     ///
     /// # Errors
-    /// `INTERNAL`; the snapshot is declined, the job goes on, and the next freeze is since the start.
+    /// Returns `INTERNAL` if the state cannot be frozen. The snapshot is then declined, the job continues, and the next
+    /// call receives [`Since::Start`].
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen>;
 
-    /// What a snapshot that is frozen now has to wait for before it may be restored from, while rows go on; none: nothing is open.
+    /// Returns a signal that a snapshot taken now must wait for before it completes, or `None` if nothing is pending.
+    /// The operator keeps processing rows during the wait.
     fn settling(&mut self) -> Option<Settled> {
         None
     }
 
-    /// Bytes of state held.
+    /// Returns the number of bytes of state that the operator holds in memory.
     fn state_bytes(&self) -> u64 {
         0
     }
 
-    /// Rows that came behind the watermark so far.
+    /// Returns the number of late rows that the operator has received.
     fn late_rows(&self) -> u64 {
         0
     }
 
-    /// How much of [`Operator::state_bytes`] need not stay in memory.
+    /// Returns the part of [`Operator::state_bytes`] that can be spilled.
     fn spillable(&self) -> Spillable {
         Spillable::default()
     }
 
-    /// What it has on the disk.
+    /// Returns the size of the spilled state and the counters of reads from it.
     fn spill_progress(&self) -> SpillProgress {
         SpillProgress::default()
     }
 }
 
-/// Which time makes an operator emit without a row.
+/// The kind of time that makes an operator emit results without an input row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
-    /// None.
+    /// The operator emits only in response to rows.
     Never,
-    /// The watermark.
+    /// The operator emits when the watermark advances.
     EventTime,
-    /// The clock.
+    /// The operator emits when processing time advances.
     Clock,
-    /// The clock, and the end of all input.
+    /// The operator emits when processing time advances, and at the end of all input.
     ClockOrEnd,
 }
 
-/// An operator whose keys have nothing to do with one another. So any of them can be frozen, taken away, and restored to another
-/// such operator later, between its rows: that is how state is spilled ([`crate::spill`]).
+/// An operator whose keys are independent of each other, so that its state can be spilled ([`crate::spill`]).
+///
+/// Between two batches, the runtime may freeze the operator, discard it, and later restore any of its keys into a new
+/// instance.
+///
+/// # Sample sequence of calls
+///
+/// Memory runs low, so instance A is spilled and replaced by the empty instance B. A batch and a watermark then need
+/// some of the spilled keys. The sequence omits the methods that only report a value, such as `timing`.
+///
+/// ```text
+/// A.timers(show)                  memory is low; the timers are stored with the state
+/// A.freeze(Since::Start, memory)  the tables are written to disk, and A is dropped
+/// B.go_on_from(horizon)           B starts without state
+///
+/// B.key_columns(0)                a batch arrives; the runtime hashes its keys
+/// B.restore(rows)                 the spilled state of those keys
+/// B.go_on_from(horizon)           the keys are complete
+/// B.process_input(0, batch)
+///
+/// B.restore(rows)                 a watermark arrives; the spilled keys whose timers are due
+/// B.go_on_from(horizon)
+/// B.advance(watermark) -> Done
+/// B.released()                    the horizon for later calls of go_on_from
+/// ```
 pub trait Keyed: Operator {
-    /// The columns of an input that are its key.
+    /// Returns the indexes of the key columns of the given input.
     fn key_columns(&self, input: usize) -> &[usize];
 
-    /// Which time its [timers](Keyed::timers) are in.
+    /// Returns the kind of time that the operator's [timers](Keyed::timers) use.
     fn timing(&self) -> Timing {
         Timing::Never
     }
 
-    /// Shows hashes of keys with a time at which it has something to do about them; none later than it must be.
+    /// Calls `show` with the key hash and the due time of each pending timer. A reported time may be earlier than
+    /// necessary, but never later.
     fn timers(&self, _show: &mut dyn FnMut(u64, i64)) {}
 
-    /// After how long nothing is left of a key that gets no rows and has no timer; none: for good. Of one table, or of all.
+    /// Returns the time after which all state of a key has expired if the key receives no rows and has no timer, or
+    /// `None` if state never expires.
+    ///
+    /// The result applies to the named table, or to all tables if `table` is `None`.
     fn lifetime_ms(&self, _table: Option<&str>) -> Option<u64> {
         None
     }
 
-    /// The table of each input, and whether its rows are only added to it without looking at those that are there; none: any row may
-    /// need all tables. An operator that has such tables has no timers, and accepts the rows of a key in any number of restores.
+    /// Returns the state table of each input, and whether that input only appends to its table without reading it.
+    /// `None` means that any row may need all tables.
+    ///
+    /// An operator that returns tables has no timers, and accepts the rows of one key in any number of restores.
     fn input_tables(&self) -> Option<[(&'static str, bool); 2]> {
         None
     }
 
-    /// Up to where its keys have been seen to.
+    /// Returns the time up to which the timers of the operator's keys have fired.
     fn released(&self) -> Option<Horizon> {
         self.horizon()
     }
 
-    /// As [`Operator::restored`], with what [`Keyed::released`] has answered.
+    /// Resumes from a horizon that [`Keyed::released`] returned. It takes the place of [`Operator::restored`] for a new
+    /// instance and for keys that are reloaded from spilled state.
     ///
     /// # Errors
-    /// As that.
+    /// Returns the same errors as [`Operator::restored`].
     fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
         self.restored(horizon)
     }

@@ -1,5 +1,8 @@
-//! Some rows of columns. Arrow's kernels of the same names do it, but for texts, which are most of what is moved: short ones are copied
-//! in blocks here ([`weir_types::copy`]), and a filter that most rows pass copies whole runs of them, or nothing.
+//! Selects rows from columns, with fast paths for strings.
+//!
+//! The functions delegate to Arrow's kernels of the same names, except for strings, which make up most of the copied
+//! data. Short strings are copied in blocks ([`weir_types::copy`]). A filter that keeps most rows copies whole runs of
+//! rows, or avoids the copy entirely.
 
 use std::sync::Arc;
 

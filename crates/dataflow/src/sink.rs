@@ -1,4 +1,4 @@
-//! The contract of a sink connector.
+//! The trait that a sink connector implements.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,30 +15,32 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, Watermark};
 
-/// What a sink connector is built from.
+/// The arguments from which a sink connector is built.
 #[derive(Clone, Debug)]
 pub struct SinkContext {
-    /// The table.
+    /// The table to write to.
     pub spec: SinkSpec,
-    /// The rows' schema.
+    /// The schema of the input rows.
     pub schema: SchemaRef,
-    /// Where connectors run network and file work.
+    /// The runtime for network and file I/O.
     pub io: tokio::runtime::Handle,
-    /// The stream store.
+    /// The address of the stream store.
     pub store_address: StoreAddress,
-    /// The job, for names that must not clash with another job's.
+    /// The job's id, for names that must not collide with those of another job.
     pub job: JobId,
     /// The sink operator's uid.
     pub uid: String,
-    /// Which subtask …
+    /// The index of this subtask.
     pub subtask: u32,
-    /// … of how many.
+    /// The number of subtasks of the sink.
     pub parallelism: u32,
-    /// The attempt that starts it. Later ones may take it over: what it writes bears this one.
+    /// The attempt that starts this sink. The sink's output stays tagged with this attempt even if a later attempt
+    /// takes the running subtask over.
     pub attempt: u32,
-    /// Whether the attempt starts all subtasks of the sink; otherwise some run on that older ones have started.
+    /// Whether this attempt starts all subtasks of the sink. If not, some subtasks of older attempts keep running.
     pub replaces_all: bool,
-    /// Whether the attempt's marker file lies where the sink writes, if that is a directory: without seeing it, it must not write.
+    /// Whether the attempt has a marker file in the sink's output directory. If so, the sink must not write unless it
+    /// can see that file.
     pub has_marker: bool,
     /// Whether the job takes periodic checkpoints. Without them, one transaction lasts until the job ends.
     pub has_checkpoints: bool,
@@ -46,48 +48,80 @@ pub struct SinkContext {
     pub debloat: DebloatTarget,
 }
 
-/// Resolves when everything written before the barrier is durable, to what the snapshot must remember.
+/// Resolves when all rows written before the barrier are durable. The result is the data that the snapshot must store
+/// for the sink, if any.
 pub type Prepared = Pin<Box<dyn Future<Output = Result<Option<Vec<u8>>>> + Send>>;
 
-/// Writes rows. Runs on the compute thread; whatever blocks runs on [`SinkContext::io`].
+/// Writes the rows of one sink subtask. All methods run on the compute thread, so blocking work belongs on
+/// [`SinkContext::io`].
+///
+/// An exactly-once sink performs the first phase of a two-phase commit in [`Sink::prepare`]. The JobManager performs
+/// the second phase.
+///
+/// # Sample sequence of calls
+///
+/// A sink receives a batch, a watermark and a barrier, and then one more batch before the input ends. The sequence
+/// omits `poll_broken`.
+///
+/// ```text
+/// ready().await                 the sink has started
+/// write(batch)
+/// ready().await                 awaited after every step of the task loop; waiting here is backpressure
+/// advance(watermark)
+/// ready().await
+/// prepare(barrier) -> prepared  the snapshot is acknowledged after `prepared` has resolved
+/// ready().await
+/// write(batch)                  belongs to the next snapshot; `prepared` may still be pending
+/// ready().await
+/// committed(barrier.id)         the snapshot has completed; this call may never come
+/// advance(Watermark::MAX)       the input has ended
+/// ready().await
+/// finish().await
+/// ```
 #[async_trait(?Send)]
 pub trait Sink {
-    /// Encodes rows and queues them; never waits.
+    /// Encodes a batch and queues it for writing. This method never blocks.
     ///
     /// # Errors
-    /// For a failure of the job: a row that cannot be encoded, a sink that failed earlier.
+    /// Returns an error that fails the job, for example if a row cannot be encoded or an earlier write has failed.
     fn write(&mut self, batch: &Batch) -> Result<()>;
 
-    /// Waits until the queue has room. Cancel safe.
+    /// Waits until the queue has capacity for more rows. The method must be cancel safe.
     ///
     /// # Errors
-    /// If the sink cannot go on.
+    /// Returns an error if the sink has failed.
     async fn ready(&mut self) -> Result<()>;
 
-    /// Ready when the sink cannot go on, though nothing is to be written: for one whose other end may go away. It is polled while a subtask
-    /// waits for input.
+    /// Returns an error as soon as the sink has failed, even if it has nothing to write. The subtask polls this while
+    /// it waits for input. A sink implements it if its receiver can disconnect.
     fn poll_broken(&mut self, _cx: &mut Context<'_>) -> Poll<Error> {
         Poll::Pending
     }
 
-    /// Event time has advanced: everything up to here has been written. Comes before the barrier that it belongs to.
+    /// Called when event time has advanced. All rows that precede the watermark have been passed to [`Sink::write`]. A
+    /// watermark is delivered before the barrier whose snapshot includes it.
     fn advance(&mut self, _watermark: Watermark) {}
 
-    /// The barrier has come: starts making everything written so far durable. The returned future is awaited beside
-    /// further processing. Output that is committed with snapshots is not visible to others by that: it waits until the
-    /// snapshot, or a later one that it takes part in, is complete; then the JobManager commits it.
+    /// Called at a barrier. Starts making all rows written so far durable, and returns a future that the subtask awaits
+    /// while it processes further rows.
+    ///
+    /// Output that is committed with snapshots does not become visible yet. The JobManager commits it when this
+    /// snapshot, or a later one that includes the output, has completed.
     ///
     /// # Errors
-    /// If the sink cannot go on.
+    /// Returns an error if the sink has failed.
     fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared>;
 
-    /// The snapshot of this barrier is complete, and what was prepared until then is decided. The notice may be lost.
+    /// Notifies the sink that the snapshot of this barrier has completed, so that all output prepared up to the barrier
+    /// is certain to be committed. The notification may be lost.
     fn committed(&mut self, _barrier: BarrierId) {}
 
-    /// All input has ended: makes everything durable, under [`END_OF_INPUT`](weir_types::output::END_OF_INPUT). An exactly-once
-    /// sink returns its uncommitted transactions, in the same encoding as [`Sink::prepare`].
+    /// Called when all input has ended. Makes the remaining output durable under
+    /// [`END_OF_INPUT`](weir_types::output::END_OF_INPUT).
+    ///
+    /// An exactly-once sink returns its uncommitted transactions, in the same encoding as [`Sink::prepare`].
     ///
     /// # Errors
-    /// If that fails.
+    /// Returns an error if the output cannot be made durable.
     async fn finish(&mut self) -> Result<Option<Vec<u8>>>;
 }

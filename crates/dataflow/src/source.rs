@@ -1,4 +1,4 @@
-//! The contract of a source connector.
+//! The trait that a source connector implements.
 
 use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;
@@ -11,47 +11,50 @@ use weir_types::{Error, Result};
 use crate::batch_size::BatchSize;
 use crate::warnings::SourceWarnings;
 
-/// What a source connector is built from.
+/// The arguments from which a source connector is built.
 #[derive(Clone, Debug)]
 pub struct SourceContext {
-    /// The scan.
+    /// The table scan to perform.
     pub spec: SourceSpec,
     /// The splits that this subtask reads, with the positions to start from.
     pub splits: Vec<SplitPosition>,
     /// The maximum number of records to read for one batch. It shrinks under backpressure, because a barrier has to wait until the
     /// whole batch is processed.
     pub batch_size: BatchSize,
-    /// Where connectors run network and file work; the compute thread only decodes.
+    /// The runtime for network and file I/O. The compute thread only decodes.
     pub io: tokio::runtime::Handle,
-    /// The stream store.
+    /// The address of the stream store.
     pub store_address: StoreAddress,
-    /// Name for logs, and for what the source registers elsewhere: job id, uid and subtask.
+    /// The name that the source uses in logs and in external systems. It consists of the job id, the uid and the
+    /// subtask.
     pub name: String,
 }
 
-/// What a source brings.
+/// An event that [`Source::next`] returns.
 #[derive(Clone, Debug)]
 pub enum SourceEvent {
-    /// Rows of one split.
+    /// A batch of rows from one split.
     Rows {
         /// Index into [`SourceContext::splits`].
         split: usize,
-        /// Columns as in the spec's `scan_schema`. May be empty if rows were filtered out by the connector.
+        /// The rows, in the spec's `scan_schema`. The batch may be empty if the connector has filtered out all rows.
         rows: RecordBatch,
-        /// What the rows stand for, as in a [`Batch`](crate::element::Batch); none: all of them are inserts.
+        /// The change kind of each row, as in a [`Batch`](crate::element::Batch), or `None` if all rows are inserts.
         ops: Option<ScalarBuffer<u8>>,
         /// The split's position after these rows.
         next_offset: u64,
-        /// The largest event time up to that position in ms, rows that a pushed filter left out included; none: the
-        /// connector does not know better than the rows themselves.
+        /// The greatest event time in ms up to that position, including rows that a pushed-down filter removed. `None`
+        /// means that the connector knows only the times in `rows`.
         event_time_max_ms: Option<i64>,
     },
-    /// Whether something is left to read of a split, or may be: then it is not idle, however long it brings nothing.
-    /// Of a split that this was never said of, its silence is all that is known.
+    /// Reports whether a split has, or may have, unread records. A split with a backlog does not become idle, however
+    /// long it delivers no rows.
+    ///
+    /// If a source never reports this event for a split, only the idle timeout decides whether the split is idle.
     Backlog {
         /// Index into [`SourceContext::splits`].
         split: usize,
-        /// All that is there for now has been brought.
+        /// Whether all records that are currently available have been delivered.
         is_empty: bool,
     },
     /// A bounded split has been read to its end.
@@ -59,20 +62,42 @@ pub enum SourceEvent {
         /// Index into [`SourceContext::splits`].
         split: usize,
     },
-    /// All splits are finished. One that [awaits splits](Source::awaits_splits) is asked again once it has got some.
+    /// All splits are finished. A source that [awaits splits](Source::awaits_splits) is polled again after it has
+    /// received new ones.
     End,
 }
 
-/// Reads splits. Runs on the compute thread; whatever blocks runs on [`SourceContext::io`].
+/// Reads the splits of one source subtask. All methods run on the compute thread, so blocking work belongs on
+/// [`SourceContext::io`].
+///
+/// A source never sees barriers or watermarks. The task loop generates watermarks from the rows, and inserts barriers
+/// between events. Under backpressure, the loop stops calling [`Source::next`].
+///
+/// # Sample sequence of calls
+///
+/// A bounded source reads one split, and a snapshot is taken between two batches. The sequence omits `lag` and
+/// `warnings`, which the loop calls for metrics whenever it has no queued work.
+///
+/// ```text
+/// awaits_splits() -> false                           called once, before the first event
+/// next() -> Rows { split: 0, next_offset: 100, .. }
+/// next()                                             is pending; a barrier arrives, and the future is dropped
+/// resume_point(0) -> None                            the snapshot stores offset 100
+/// next() -> Rows { split: 0, next_offset: 180, .. }
+/// next() -> SplitFinished { split: 0 }               no split is left; the loop emits the maximum watermark
+/// resume_point(0) -> None                            a later snapshot stores offset 180
+/// ```
 #[async_trait(?Send)]
 pub trait Source {
-    /// The next event. Cancel safe: dropping the future loses nothing. Pends while there is nothing to read.
+    /// Returns the next event, and waits while there is nothing to read. The method must be cancel safe: dropping the
+    /// future must not lose an event.
     ///
     /// # Errors
-    /// For a failure of the job: a malformed record, a truncated offset. Lost connections are retried within.
+    /// Returns an error that fails the job, for example for a malformed record or an offset that has been truncated.
+    /// The source retries lost connections itself.
     async fn next(&mut self) -> Result<SourceEvent>;
 
-    /// How many records of a split are left to read of those that there are for now; none: it cannot tell.
+    /// Returns the number of available records of a split that have not been read yet, or `None` if it is unknown.
     fn lag(&self, _split: usize) -> Option<u64> {
         None
     }
@@ -96,15 +121,17 @@ pub trait Source {
         None
     }
 
-    /// Whether splits may still come: then the table has no end, and having read all that there are is none either.
+    /// Returns whether more splits may be assigned later. If so, the table is unbounded, and the source does not end
+    /// when it has finished its current splits.
     fn awaits_splits(&self) -> bool {
         false
     }
 
-    /// Takes splits to be read from now on: their indexes follow those of the ones that it has. Of sources that await splits only.
+    /// Adds splits to read. Their indexes follow those of the existing splits. Called only if [`Source::awaits_splits`]
+    /// returns `true`.
     ///
     /// # Errors
-    /// If it cannot read them.
+    /// Returns an error if the source cannot read the splits.
     fn add_splits(&mut self, _splits: Vec<SplitPosition>) -> Result<()> {
         Err(Error::internal("the splits of this source are fixed"))
     }

@@ -1,7 +1,8 @@
-//! Jobs of one process for tests: scripted sources, collecting sinks, and the real task loop between them.
+//! Single-process jobs for tests, which run the real task loop between scripted sources and collecting sinks.
 //!
-//! A test releases rows one by one or in whatever cuts it likes, sends barriers, and looks at what came out. All subtasks
-//! share the test's thread, so that [`LocalJob::settle`] can let everything run that is able to, and no test ever sleeps.
+//! A test releases rows one at a time or in batches of its choice, sends barriers, and inspects the output. All
+//! subtasks share the test's thread, so [`LocalJob::settle`] can run them until none can make progress, and no test has
+//! to sleep.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;

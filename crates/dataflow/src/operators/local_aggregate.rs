@@ -1,8 +1,9 @@
-//! The first phase of an aggregate: combines the rows of a batch that have equal keys, so that fewer of them travel, and a key
-//! that most rows have does not keep one subtask busy while others wait.
+//! The local phase of a two-phase aggregation, which combines the rows of a batch that have equal keys.
 //!
-//! Nothing is kept from batch to batch. Where keys hardly repeat, combining costs more than it saves: the next rows are then
-//! passed on one by one, each as the result over itself alone.
+//! Fewer rows then cross the exchange, and a hot key does not overload one subtask while the others wait.
+//!
+//! The operator keeps no state between batches. If keys rarely repeat, combining costs more than it saves. The operator
+//! then forwards the following rows individually, each as the partial result of that single row.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The operators that a job graph can name, and what they are made of: `aggregate` for those that keep sums by key, `sorted` for those
-//! that keep the rows of a key in an order.
+//! The operators that a job graph can contain, and their building blocks: `aggregate` for accumulators per key, and
+//! `sorted` for the ordered rows of a key.
 
 mod aggregate;
 pub mod calc;

@@ -1,7 +1,9 @@
-//! How much is taken in and passed on at once, so that no memory is filled where rows are wide, or a few of them are.
+//! Limits how much an operator consumes and emits in one step, so that wide rows, even a few of them, cannot exhaust
+//! memory.
 //!
-//! Batches that come out of state are filled row by row, up to a few mebibytes ([`Room`]). Where what a batch of input leads to would
-//! take much more than it does itself, it is taken in a portion at a time, with room for the results in between.
+//! A batch that is built from state is filled row by row, up to a few mebibytes ([`Room`]). If the output for an input
+//! batch would be much larger than the batch itself, the batch is processed in portions, and the task loop waits for
+//! downstream capacity between them.
 
 use arrow::array::{AsArray, UInt32Array};
 use arrow::compute::{take, take_record_batch};

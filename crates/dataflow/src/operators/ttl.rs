@@ -1,4 +1,4 @@
-//! How long state lives that is not written any more.
+//! State TTL, the time for which state is kept after its last write.
 
 use weir_state::expiry::Expiry;
 use weir_types::Result;

@@ -1,4 +1,4 @@
-//! UNNEST: a row for every element of an array or entry of a map, a batch at a time.
+//! `UNNEST`, which emits one row for each element of an array or each entry of a map, one batch at a time.
 
 use std::sync::Arc;
 

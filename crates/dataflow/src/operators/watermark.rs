@@ -1,7 +1,8 @@
-//! Watermarks out of rows: the greatest value of a table's watermark expression so far.
+//! Generates watermarks from rows. The watermark follows the greatest value of the table's watermark expression so far.
 //!
-//! Times are rounded down to milliseconds, so that a watermark never promises more than the rows said. An instant is over when a
-//! later one has come: also where the watermark is the event time itself, rows may have the same one.
+//! Times are rounded down to milliseconds, so that a watermark never promises more than the rows imply. An instant
+//! counts as complete only when a later one has been seen. Several rows may therefore have the same time even if the
+//! watermark expression is the event time itself.
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, TimestampMillisecondArray};
 use arrow::compute::{max, min};

@@ -1,4 +1,4 @@
-//! However wide rows and results are, what an operator emits between two looks at the room downstream stays small.
+//! Tests that an operator's output between two backpressure checks stays small, however wide its rows and results are.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,11 +1,15 @@
-//! The operator chain of one subtask: a tree of operators in which passing rows on is a function call.
+//! The operator chain of one subtask: a tree of operators that pass rows to each other by function calls.
 //!
-//! Invariants: rows and event time reach the operators of a branch in the order in which they came; an operator sees a
-//! watermark only after the operators above it have emitted everything that the watermark releases; nothing here waits,
-//! but [`OperatorChain::room`] and [`OperatorChain::finish`].
+//! Invariants:
 //!
-//! An operator that has much to emit does so in steps, between which there is time to wait for room. Rows that come to it
-//! meanwhile, of which there are no more than one step of the operators above it emits, wait before it.
+//! - Rows and watermarks reach the operators of a branch in the order in which they arrived.
+//! - An operator sees a watermark only after the upstream operators have emitted all results that the watermark
+//!   triggers.
+//! - Processing never waits. The task loop waits in [`OperatorChain::room`] and [`OperatorChain::finish`] instead.
+//!
+//! An operator with a large amount of output emits it in steps, and the task loop waits for downstream capacity between
+//! them. Rows that reach the operator in the meantime are queued in front of it. The queue holds at most the output of
+//! one step of the upstream operators.
 
 mod snapshot;
 

@@ -1,11 +1,16 @@
-//! Bytes that snapshots may write on this TaskManager: what the JobManager has granted of each, what of it was drawn, and
-//! whether anybody still writes.
+//! Tracks how many bytes each snapshot may write on this TaskManager: the bytes that the JobManager has granted, the
+//! bytes used, and the writers that are still active.
 //!
-//! Promises: nothing is drawn that was not granted; who has to wait is woken by the grant, by the end of the snapshot, or
-//! when it is given up. Once a snapshot has ended here, no writer of it begins, and it is reported as stopped when the last
-//! one has let go: from then on no file of it appears, and those that were not acknowledged are deleted.
+//! Invariants:
 //!
-//! What is to be said to the JobManager is a state, not a queue: a new session is told all of it again.
+//! - A writer never uses more bytes than were granted.
+//! - A waiting writer wakes up when a grant arrives, when the snapshot ends, or when the writer is cancelled.
+//! - After a snapshot has ended on this TaskManager, no new writer starts for it. A failed snapshot is reported as
+//!   stopped when its last writer is dropped. From then on no new file of the snapshot appears, and its unacknowledged
+//!   files are deleted.
+//!
+//! Messages to the JobManager are derived from the current state rather than queued, so a new session receives all of
+//! them again.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

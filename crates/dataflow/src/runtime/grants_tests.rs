@@ -1,4 +1,4 @@
-//! Tests of grants: who waits, who is woken by what, and when nobody writes any more.
+//! Tests of grants: when writers wait, which events wake them, and when a snapshot is reported as stopped.
 
 use std::thread;
 

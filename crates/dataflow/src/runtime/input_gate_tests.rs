@@ -1,4 +1,4 @@
-//! Tests of the gate's decisions: scenarios, then any interleaving.
+//! Tests of the input gate's decisions, in fixed scenarios and in arbitrary interleavings.
 
 use proptest::prelude::*;
 

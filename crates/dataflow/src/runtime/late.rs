@@ -1,9 +1,13 @@
-//! Which rows are judged by which event time, however a partition is cut into batches.
+//! Assigns to each row the watermark that decides whether it is late, independently of how its partition is divided
+//! into batches.
 //!
-//! A row is late or not by the watermark of the rows before it in its partition. Rows in order are never late, and cost a glance. Where
-//! a row is behind that watermark, its batch is divided, if the watermark has passed something since that makes a difference to such
-//! rows: the end of a window, where only windows go by event time, and else any instant. So operators have come as far as the rows
-//! before it say when they meet it, and each row brings along what to judge it by: other partitions make no difference.
+//! That watermark is the one produced by the preceding rows of the same partition. Rows that arrive in order are never
+//! late and need only a quick check. At an out-of-order row, the batch is split if the watermark has crossed a relevant
+//! boundary since the last split. If windows are the job's only use of event time, the boundaries are the window ends;
+//! otherwise every instant is a boundary.
+//!
+//! An operator therefore receives a row after the event-time progress of the rows before it, and each row carries the
+//! watermark that applies to it. Other partitions do not affect the outcome.
 
 use weir_types::graph::{JobGraph, OperatorSpec, OverMode, WindowSpec};
 

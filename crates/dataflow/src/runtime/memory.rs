@@ -1,12 +1,13 @@
-//! The memory budget of a TaskManager: what channels, state and snapshots hold is counted here.
+//! The memory budget of a TaskManager, which accounts for the memory of channels, state and snapshots.
 //!
-//! Invariant: what an account holds is counted until it is changed or the account is dropped. Exceeding the budget is an
-//! error that names the operator; the operating system's killer never has to tell.
+//! Invariant: the bytes in an account stay charged until the account is updated or dropped. Exceeding the budget is an
+//! error that names the operator, so that the failure is not left to the operating system's out-of-memory killer.
 //!
-//! State that can be [spilled](crate::spill) is not held against anybody: it is about to go.
+//! State that can be [spilled](crate::spill) does not cause this error, because it is about to leave memory.
 //!
-//! Snapshots give way: what they hold beside the state is counted apart. Where all of it together does not fit, the snapshots
-//! under way are declined, and state and channels may have the whole budget; a snapshot never breaks the job.
+//! Snapshots have the lowest priority. The memory that they hold in addition to the state is counted separately. If the
+//! total exceeds the budget, the snapshots in progress are declined, and state and channels may use the whole budget. A
+//! snapshot therefore never makes the job run out of memory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

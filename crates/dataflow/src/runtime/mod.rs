@@ -1,4 +1,5 @@
-//! What drives operators: a subtask's task loop, the channels and gates between subtasks, and the memory that all of them share.
+//! The runtime that drives operators: the task loop of a subtask, the channels and input gates between subtasks, and
+//! their shared memory budget.
 
 pub mod chain;
 pub mod channel;

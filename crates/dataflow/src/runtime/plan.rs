@@ -1,7 +1,7 @@
-//! What a TaskManager makes of a deployment: one plan per subtask, with both ends of every channel named.
+//! Turns a deployment into one plan per subtask, in which both ends of every channel are identified.
 //!
-//! Invariant: a channel appears as an output of exactly one subtask and as an input of exactly one, under the same
-//! [`ChannelId`]; the inputs of a subtask are in order of edge and sending subtask, the outputs in order of edge and
+//! Invariants: a channel is an output of exactly one subtask and an input of exactly one subtask, under the same
+//! [`ChannelId`]. The inputs of a subtask are ordered by edge and sending subtask, and its outputs by edge and
 //! receiving subtask.
 
 use std::collections::BTreeMap;

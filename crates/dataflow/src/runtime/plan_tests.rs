@@ -1,4 +1,4 @@
-//! Tests of wiring: both ends of every channel agree, whoever plans.
+//! Tests that both ends of every channel agree, whichever TaskManager computes the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,7 @@
-//! How far behind the splits of a source are, and for which of them event time waits in vain. The compute thread stores atomics, and takes the
-//! lock only when splits come; silence is counted by whoever reads, as nothing runs in a subtask to which nothing comes.
+//! Per-split metrics of a source: the lag of each split, and the silent splits that hold back the watermark.
+//!
+//! The compute thread writes atomics and takes the lock only when splits are added. The reader of the metrics computes
+//! how long a split has been silent, because a subtask without input does not run.
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};

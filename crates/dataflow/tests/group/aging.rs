@@ -1,4 +1,4 @@
-//! Groups with a time to live.
+//! Tests of the updating aggregate with a state TTL.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

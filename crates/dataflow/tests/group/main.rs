@@ -1,5 +1,7 @@
-//! The updating aggregate against a naive computation over the rows that are left: any changes, any cut into batches, any
-//! checkpoint, any restore. What is emitted must be a changelog that folds to the result after every batch.
+//! Compares the updating aggregate with a naive computation over the current rows, for arbitrary changes, batch
+//! boundaries, checkpoints and restores.
+//!
+//! After every batch, applying the emitted changelog must give the expected result.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "helpers of tests may panic")]
 
 #[cfg(test)]

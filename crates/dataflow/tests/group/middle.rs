@@ -1,4 +1,5 @@
-//! Changelogs that do not hold together, as where they are read from the middle, or state has gone with its time to live.
+//! Tests of inconsistent changelogs, which occur when a changelog is not read from its beginning or when state has
+//! expired.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Aggregates in two phases, against the same in one.
+//! Compares two-phase aggregation with single-phase aggregation.
 
 use super::*;
 

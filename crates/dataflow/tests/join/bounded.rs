@@ -1,4 +1,5 @@
-//! Joins that event time bounds: inserts only, and rows go when no partner can come any more.
+//! Tests of joins that are bounded by event time. Their output is append-only, and a row is removed when no match can
+//! arrive.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Regular joins: after every batch, what was emitted folds to the join of the rows that are there.
+//! Tests of regular joins. After every batch, applying the emitted changelog must give the join of the current rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Joins against nested loops over the rows that are there: any changes on either side, any cut into batches, any checkpoint,
-//! any restore at any parallelism.
+//! Compares joins with a nested-loop join of the current rows, for arbitrary changes on either input, batch boundaries,
+//! checkpoints, and restores at any parallelism.
 
 #[cfg(test)]
 mod bounded;

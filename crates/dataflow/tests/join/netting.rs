@@ -1,4 +1,4 @@
-//! What a batch takes back and brings again: only results that differ are emitted.
+//! Tests that a batch with both retractions and inserts emits only the results that change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,4 +1,4 @@
-//! Joins whose conditions have ranges, over keys with so many rows that these are searched.
+//! Tests of joins with range predicates, on keys that have enough rows to be indexed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,4 +1,4 @@
-//! All subtasks of a join, fed as the exchanges would.
+//! A test harness that runs all subtasks of a join and routes rows to them as the exchanges would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

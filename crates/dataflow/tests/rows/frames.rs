@@ -1,4 +1,4 @@
-//! Frames that reach to either side of their row, and functions that go by the places of rows, over rows that come and go.
+//! Tests of frames that extend before and after the current row, and of positional functions, over updating input.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

@@ -1,4 +1,4 @@
-//! All subtasks of an operator, and its output folded.
+//! A test harness that runs all subtasks of an operator and materialises their changelog.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

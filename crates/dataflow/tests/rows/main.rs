@@ -1,5 +1,5 @@
-//! Operators that keep whole rows, against naive computations over the rows that are there: any changes, any cut into
-//! batches, any checkpoint, any restore.
+//! Compares the operators that store whole rows with naive computations over the current rows, for arbitrary changes,
+//! batch boundaries, checkpoints and restores.
 
 #[cfg(test)]
 mod frames;

@@ -1,4 +1,4 @@
-//! Aggregates with OVER, in every order and frame.
+//! Tests of `OVER` aggregation with every kind of order and frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

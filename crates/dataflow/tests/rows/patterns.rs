@@ -1,4 +1,5 @@
-//! Patterns beside the plain rules: all that match, whatever the cut into batches, through checkpoints and restores.
+//! Compares `MATCH_RECOGNIZE` with the reference implementation, for arbitrary batch boundaries, checkpoints and
+//! restores.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

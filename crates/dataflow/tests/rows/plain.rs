@@ -1,4 +1,4 @@
-//! The rules of patterns once more, as slow and as plain as can be: all ways to share rows out among variables are tried.
+//! A slow and simple reference implementation of pattern matching, which tries every assignment of rows to variables.
 
 /// How many rows a variable takes, and whether it leaves those that it could take to others.
 #[derive(Clone, Copy, Debug)]

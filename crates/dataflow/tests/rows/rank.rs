@@ -1,4 +1,5 @@
-//! Top-N, deduplication and window Top-N. Where the order leaves ties, any choice passes that is consistent with it.
+//! Tests of Top-N, deduplication and window Top-N. If rows tie, the tests accept any result that is consistent with the
+//! sort order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

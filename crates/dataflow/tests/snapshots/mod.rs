@@ -1,4 +1,4 @@
-//! Snapshots of an operator's subtasks, as tests of operators take them.
+//! Helpers with which operator tests take and restore snapshots of an operator's subtasks.
 
 use weir_dataflow::operator::Operator;
 use weir_state::memory::uncounted;

@@ -1,4 +1,4 @@
-//! Windows of processing time: they end by the clock, each once.
+//! Tests that each processing-time window fires once, when the clock passes its end.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 

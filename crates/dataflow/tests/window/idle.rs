@@ -1,4 +1,4 @@
-//! Subtasks that differ in event time, since some have heard earlier than others that an input is idle.
+//! Tests of subtasks whose watermarks differ because some have learned earlier than others that an input is idle.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The window aggregate against a naive computation over rows: any cut into batches, any watermarks, any restore.
+//! Compares the window aggregate with a naive computation, for arbitrary batch boundaries, watermarks and restores.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Results that depend on the order of rows are the same with and without a restore.
+//! Tests that results that depend on row order are the same with and without a restore.
 
 use super::*;
 

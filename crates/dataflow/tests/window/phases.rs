@@ -1,4 +1,4 @@
-//! Windows over rows that a local aggregate has combined, against the same windows over the rows themselves.
+//! Compares windows over locally pre-aggregated rows with the same windows over the original rows.
 
 use weir_dataflow::local_aggregate::LocalAggregate;
 use weir_types::graph::{OperatorSpec, Phases};

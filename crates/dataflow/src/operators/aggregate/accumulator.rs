@@ -1,7 +1,7 @@
-//! Accumulators of one aggregate by slot, in the few physical forms that state is kept in.
+//! The accumulators of one aggregate call, indexed by slot and stored in one of a few physical representations.
 //!
-//! Every operation is a typed loop over a batch's rows and slots. Sums of decimals that leave 38 digits become null for
-//! good (Flink's result for the row that overflows); integers wrap, as in Flink.
+//! Every operation is a typed loop over the rows of a batch and their slots. A decimal sum that exceeds 38 digits
+//! becomes null permanently; null is Flink's result for the row that overflows. Integer sums wrap around, as in Flink.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! What belongs to each group, as lists of slots in the order in which they were added. Taking one out costs the same however
-//! long its list is.
+//! One linked list of slots per group, in insertion order. Removing a slot takes constant time.
 
 /// No slot.
 const NONE: u32 = u32::MAX;

@@ -1,7 +1,7 @@
-//! The distinct values of one column, per group, with the filters under which each was seen.
+//! The distinct values of one column in each group, together with the filters that each value has passed.
 //!
-//! Values of 64 bits lie in one word with their group, so that telling whether a value is known reads one place of the index
-//! and one of the keys.
+//! A 64-bit value is packed into one word with its group, so a membership test reads one entry of the index and one of
+//! the keys.
 
 use arrow::buffer::ScalarBuffer;
 use arrow::datatypes::DataType;

@@ -1,8 +1,11 @@
-//! Long lists as they were returned last. One that has grown since gets what has come, so that a value is read out of its state row once, not
-//! with every batch. Nothing of this is in snapshots.
+//! A cache of the arrays that were last returned for long lists. The cache is not part of snapshots.
 //!
-//! The last array is still held when the next one is made, as what the group was before. The one before it mostly is not: it catches up
-//! where it lies, and the two take turns. Only if somebody holds that too, the list is copied.
+//! When a list grows, the new values are appended to its cached array. Each value is therefore read from its state row
+//! once, rather than once per batch.
+//!
+//! The latest array is still in use as the group's previous result when the next array is built, but the array before
+//! it usually is not. That older array is extended in place, so the two arrays alternate. The list is copied only if
+//! the older array is still referenced too.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Lists of values, as ARRAY_AGG returns them: those of a window, which goes as a whole, in one piece each. Updating aggregates
-//! keep theirs value by value ([`super::rows`]).
+//! The value lists of `ARRAY_AGG` in a window. Each list is one buffer, because a window is discarded as a whole.
 //!
-//! A list is kept as snapshots have it, value after value: a byte that is 0 for a null, else 1 with the value behind it.
-//! That has 8 bytes, decimals 16, little-endian; strings and binary values have their length before them, in 4 bytes.
+//! Updating aggregates store each value separately instead ([`super::rows`]).
+//!
+//! A list has the same encoding in memory and in snapshots. Each element is either the byte 0 for null, or the byte 1
+//! followed by the value. A value takes 8 bytes and a decimal 16, in little-endian order. Strings and binary values are
+//! prefixed with their length in 4 bytes.
 
 use std::sync::Arc;
 

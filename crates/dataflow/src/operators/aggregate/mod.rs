@@ -1,5 +1,5 @@
-//! What window aggregates and updating aggregates have in common: keys and calls resolved to accumulators, groups by slot,
-//! results as columns, and all of it in snapshots.
+//! Code that window aggregates and updating aggregates share: planning keys and calls, storing groups by slot, building
+//! result columns, and writing snapshots.
 
 pub(crate) mod accumulator;
 pub(crate) mod chains;

@@ -1,6 +1,7 @@
-//! What the columns of an aggregate's state are called: as in the query, where it has names for them.
+//! Names the columns of an aggregate's state, using the names from the query where it has them.
 //!
-//! Names are for people and unique within a table; restoring goes by the ids in `weir_state::columns`.
+//! The names are for display and are unique within a table. A restore matches columns by the ids in
+//! `weir_state::columns` instead.
 
 use std::collections::BTreeSet;
 

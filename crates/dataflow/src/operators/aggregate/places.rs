@@ -1,6 +1,6 @@
-//! Where the values of long lists are, so that one of them is found without a look at all others.
+//! An index of the values in long lists, which finds a value without scanning its list.
 //!
-//! Of equal values, the one that came first is found first.
+//! Among equal values, the index returns the one that was added first.
 
 use std::hash::{BuildHasher, Hash};
 

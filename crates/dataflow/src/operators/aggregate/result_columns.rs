@@ -1,4 +1,4 @@
-//! Keys and results as columns.
+//! Builds the output columns of an aggregate from its keys and accumulators.
 
 use std::sync::Arc;
 

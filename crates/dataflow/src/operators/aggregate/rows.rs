@@ -1,6 +1,8 @@
-//! The lists of one call as state rows: a value each, told by the group's key and a number that grows. So updating aggregates keep
-//! what ARRAY_AGG returns, and what FIRST_VALUE and LAST_VALUE choose from where rows are retracted: a checkpoint writes the values
-//! that have come, not the lists that they have come to.
+//! Stores the lists of one aggregate call as one state row per value, identified by the group's key and an increasing
+//! sequence number.
+//!
+//! Updating aggregates use this for `ARRAY_AGG`, and for `FIRST_VALUE` and `LAST_VALUE` over input with retractions. A
+//! checkpoint then writes only the new values instead of the whole lists.
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::DataType;

@@ -1,5 +1,5 @@
-//! Keys and accumulators as columns of state tables, and back: what window aggregates and updating aggregates have in
-//! common in snapshots.
+//! Converts keys and accumulators to and from the columns of state tables. Window aggregates and updating aggregates
+//! both use this for snapshots.
 
 use std::sync::Arc;
 

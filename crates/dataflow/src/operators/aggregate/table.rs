@@ -1,7 +1,7 @@
-//! Groups by slot: keys, accumulators, distinct values.
+//! A table of groups, which stores their keys, accumulators and distinct values by slot.
 //!
-//! A window aggregate has one table per slice of time, so that firing a window reads and frees its state whole, without
-//! touching that of others; an updating aggregate has one table for good.
+//! A window aggregate has one table per time slice, so that firing a window reads and frees whole tables without
+//! touching the state of other windows. An updating aggregate has a single table for its whole lifetime.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::BooleanBuffer;

@@ -1,6 +1,8 @@
-//! What variances and standard deviations are computed from: sums of whole numbers and decimals, which are exact, and the
-//! moments of floating-point numbers, which stay accurate where sums of squares would not (Welford, "Note on a Method for
-//! Calculating Corrected Sums of Squares and Products", 1962; Chan, Golub and LeVeque for joining two of them, 1979).
+//! The accumulators for variance and standard deviation.
+//!
+//! Integers and decimals use exact sums. Floating-point numbers use moments, which stay accurate where sums of squares
+//! would not. See Welford, "Note on a Method for Calculating Corrected Sums of Squares and Products", 1962, and, for
+//! merging two accumulators, Chan, Golub and LeVeque, 1979.
 
 use weir_state::pages::Cell;
 use weir_types::graph::AggregateFunction;

@@ -1,4 +1,5 @@
-//! Groups that have not been written for their time to live go, with all that is kept of them.
+//! State TTL for the updating aggregate. A group that has not been written within the TTL is removed with all of its
+//! state.
 
 use weir_state::values::Values;
 use weir_types::Result;

@@ -1,10 +1,10 @@
-//! What the rows of a batch do to the groups that they are of.
+//! Determines how the rows of a batch change their groups.
 //!
-//! - Rows take effect in their order, as if each came in a batch of its own.
-//! - A retraction from a group without rows is passed over, as in Flink: the group has gone with its time to live, or the
-//!   changelog is read from the middle.
-//! - A group that loses its last row is forgotten there and then. So of a group's rows in a batch only those count that come
-//!   behind the last one that has emptied it.
+//! - Rows take effect in order, as if each arrived in its own batch.
+//! - A retraction for an empty group is ignored, as in Flink. It occurs when the group has expired, or when the
+//!   changelog is not read from its beginning.
+//! - A group is removed as soon as it loses its last row. Within a batch, therefore, only the rows after the last
+//!   retraction that emptied the group have an effect.
 
 use weir_state::pages::Pages;
 

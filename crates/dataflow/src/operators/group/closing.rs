@@ -1,5 +1,7 @@
-//! Groups of windows over rows that may also be updated and deleted: each is emitted once, when event time has come to the end of
-//! its window, and forgotten. Rows of windows that are over are late: they are left out and counted.
+//! Window aggregation over updating input.
+//!
+//! Each group is emitted once, when the watermark reaches the end of its window, and is then removed. Rows for a window
+//! that has closed are late: they are dropped and counted.
 
 use std::collections::BTreeMap;
 

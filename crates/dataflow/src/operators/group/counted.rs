@@ -1,8 +1,9 @@
-//! How often each value of a column is in each group, where rows are retracted: what DISTINCT, MIN and MAX go by.
+//! Counts the occurrences of each value of a column in each group. `DISTINCT`, `MIN` and `MAX` need these counts when
+//! the input has retractions.
 //!
-//! A value is a state row of its own, told by the group's key and the value, with a count per filter; one that no filter
-//! counts any more is gone, and all of them go with their group. MIN and MAX also keep the values of a group in order, which
-//! snapshots leave out.
+//! Each value is a separate state row, identified by the group's key and the value, with one count per filter. A value
+//! is removed when all of its counts are zero or when its group is removed. `MIN` and `MAX` also keep the values of a
+//! group sorted; that order is not stored in snapshots.
 
 use std::collections::BTreeSet;
 use std::ops::RangeBounds;

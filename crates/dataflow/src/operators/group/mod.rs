@@ -1,11 +1,13 @@
-//! The updating aggregate: groups rows by key, and after every batch emits how the groups that it touched have changed.
+//! The updating aggregate (`GROUP BY`). It groups rows by key and, after each batch, emits the changes to the groups
+//! that the batch affected.
 //!
-//! - A group that is new is inserted, one whose results differ from before is updated, one without rows left is deleted; one
-//!   whose results are as before emits nothing. A group emits once per batch, whatever happens to it within the batch.
-//! - What a group was is computed from its accumulators before the batch is taken in, so that it need not be kept.
-//! - Groups of windows ([`closing`]) emit once, when event time has come to the window's end.
-//! - Where rows are retracted, a group counts its rows, sums know how many values they are of, and the values of MIN, MAX
-//!   and DISTINCT are counted one by one ([`counted`]). Rows take effect in their order ([`changes`]).
+//! - A new group produces an insert, a group whose results changed produces an update, and a group with no rows left
+//!   produces a delete. A group whose results are unchanged produces nothing. Each group emits at most once per batch,
+//!   however often the batch changes it.
+//! - A group's previous result is computed from its accumulators before the batch is applied, so it need not be stored.
+//! - Window groups ([`closing`]) emit once, when the watermark reaches the end of the window.
+//! - If the input has retractions, each group counts its rows, each sum counts its values, and `MIN`, `MAX` and
+//!   `DISTINCT` count the occurrences of each value ([`counted`]). Rows take effect in order ([`changes`]).
 
 mod aging;
 mod changes;

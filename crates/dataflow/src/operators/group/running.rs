@@ -1,4 +1,4 @@
-//! Running results: what the aggregates of a group are after each of its rows.
+//! Computes running results: the values of a group's aggregates after each of its rows.
 
 use arrow::array::{ArrayRef, UInt32Array};
 use arrow::compute::{concat, take};

@@ -1,4 +1,4 @@
-//! What is said beforehand of an updating aggregate's state is what it writes.
+//! Tests that an updating aggregate writes the state tables that restore plans expect.
 
 use std::sync::Arc;
 

@@ -1,9 +1,14 @@
-//! An updating aggregate's state in snapshots: one table of groups, and one per column whose values are told apart.
+//! The snapshot format of an updating aggregate: one table of groups, and one table for each column whose values are
+//! tracked individually.
 //!
-//! Columns of `groups`, by their ids: `key_hash`, `key<i>` for every key, `rows` where rows are retracted, then those of the
-//! aggregates, as in window aggregates. Without retractions, `distinct<i>` has `key_hash`, the keys, `value`, and `seen`, a
-//! bit per filter; with them, `values<i>` has a `count<f>` for each filter instead. `list<i>` has the values that call `i` lists,
-//! with a `number` that says in which order they came.
+//! The tables have these columns, listed by id:
+//!
+//! - `groups` has `key_hash`, `key<i>` for each key, `rows` if the input has retractions, and then the aggregate
+//!   columns, as in window aggregates.
+//! - `distinct<i>` is used without retractions. It has `key_hash`, the keys, `value`, and `seen`, which has one bit per
+//!   filter.
+//! - `values<i>` is used with retractions. It has a `count<f>` column for each filter instead of `seen`.
+//! - `list<i>` has the values that call `i` collects, with a `number` that records their order of arrival.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! When rows of a join that event time bounds can find no partner any more.
+//! Computes the watermark at which a row of a time-bounded join can no longer find a match.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! The rows of frequent keys in the order that the condition asks for, so that a row is compared with those in its range alone.
+//! A range index over the rows of hot keys, so that an input row is compared only with the rows in the range that the
+//! join condition allows.
 //!
-//! A key gets an index when its many rows have been gone through several times; others cost nothing. Rows are put into it when it is
-//! searched next, not when they come. Snapshots have none of this.
+//! A key gets an index after its many rows have been scanned several times; other keys have no overhead. New rows are
+//! added to the index at the next search rather than on arrival. Indexes are not part of snapshots.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! Late rows of joins that event time bounds. What they are paired with does not depend on which rows have gone already, but on the event
-//! time that their partition had passed before them: a partner must have been there at that time. That holds for either of a pair,
-//! whichever comes last; so late rows that are kept remember what they are judged by.
+//! Handles late rows in joins that are bounded by event time.
+//!
+//! The matches of a late row do not depend on which rows have already been removed from state. They depend on the
+//! watermark that the row's partition had reached before the row: a match must not have expired at that watermark. This
+//! applies to both rows of a pair, whichever arrives last, so a stored late row keeps that watermark with it.
 
 use hashbrown::HashMap;
 use weir_state::keys::KeyValue;

@@ -1,23 +1,26 @@
-//! The join of two inputs: every row is kept by its key, and paired with the rows of the other input that are there.
+//! The two-input join operator. It stores each row by its key and matches it with the stored rows of the other input.
 //!
-//! - A row that comes is inserted once for each partner; a row that is taken back deletes as many. Whoever reads the result folds it.
-//! - Where rows without partners are emitted too, every row knows how many it has: a first partner takes back the row with nulls, and
-//!   when the last one goes, it is emitted again. Semi and anti joins count in the same way, and emit rows of the left input only.
-//! - What a batch takes back and brings again is netted: nothing is emitted for a result that stays as it is ([`netting`]).
-//! - Where the condition compares values of both rows by their order, the rows of frequent keys are searched, not gone through
-//!   ([`index`]).
-//! - A row whose key has a null matches nothing, unless nulls are equal. It is not kept.
-//! - A join that is bounded in time has inserts only, in and out. It forgets rows when the watermark says that no partner can
-//!   come any more, and emits those without partners then. Rows that it emits may be older than the watermark by a time that is
-//!   known; the watermark stays so far behind.
-//! - Where the rows of one input are never late, as the results of windows are, those of the other one go as well when they can match
-//!   none that is still to come.
-//! - Where the right rows are versions, a left row waits until event time has come to it. Then it is joined with the last version
-//!   of its key, and versions before that one go. A version that is deleted ends at the time of the delete. Left rows may be taken back:
-//!   what they were joined with is found again, so that all versions stay then.
-//! - Other joins keep rows for good, or for a time to live after they were written last, by the machine's clock: that a row finds a
-//!   partner writes it only where its partners are counted. Rows go without a word, as in Flink.
-//! - Partners are emitted in steps, so that no key, however frequent, fills the memory.
+//! - An inserted row emits one insert per match, and a retracted row emits one delete per match. The consumer applies
+//!   this changelog to obtain the result.
+//! - In an outer join, each row counts its matches. The first match retracts the null-padded row, and the loss of the
+//!   last match emits it again. Semi and anti joins count in the same way, and emit only rows of the left input.
+//! - Retractions and inserts within one batch are netted, so nothing is emitted for a result that does not change
+//!   ([`netting`]).
+//! - If the condition has an inequality between the two rows, the rows of hot keys are searched through an index
+//!   instead of scanned ([`index`]).
+//! - A row whose key contains a null matches nothing and is not stored, unless the join treats nulls as equal.
+//! - A time-bounded join has append-only input and output. It removes a row when the watermark shows that no match can
+//!   arrive, and emits unmatched rows at that point. Emitted rows can be older than the watermark by a known amount,
+//!   and the output watermark is held back by that amount.
+//! - If the rows of one input are never late, as with window results, a row of the other input is also removed once it
+//!   cannot match any future row.
+//! - In a temporal join, a left row waits until the watermark reaches its time. It is then joined with the latest
+//!   version of its key as of that time, and earlier versions are removed. A deleted version ends at the time of the
+//!   delete. If left rows can be retracted, all versions are kept, because a retraction must find the version that its
+//!   row was joined with.
+//! - Other joins keep rows forever, or until the state TTL has passed in processing time since their last write.
+//!   Finding a match counts as a write only if the row counts its matches. Rows expire without any output, as in Flink.
+//! - Matches are emitted in steps, so that a hot key cannot exhaust memory.
 
 mod bounds;
 mod index;

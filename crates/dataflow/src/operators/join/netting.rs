@@ -1,10 +1,10 @@
-//! What a batch takes back and brings again.
+//! Nets the retractions and inserts within one input batch of a join.
 //!
-//! - A row that goes and comes again as it was, or comes and goes, is left out.
-//! - A row that is replaced by one of its key that differs in no column of the output is that one's twin: a partner of both has the same
-//!   result as before, and nothing is emitted for it.
-//! - A row whose last partner goes while others of its key are still to come is an orphan. It is emitted as one without partners when the
-//!   batch is done, if it has found no new one.
+//! - A row that is retracted and inserted again unchanged, or inserted and then retracted, is skipped.
+//! - Two rows are *twins* if one replaces the other under the same key and they are equal in all output columns. A row
+//!   that matches both twins has an unchanged result, so nothing is emitted for it.
+//! - A row is an *orphan* if it loses its last match while the batch still has inserts for its key. It is emitted as
+//!   unmatched at the end of the batch, unless it has found a new match.
 
 use arrow::array::ArrayRef;
 use hashbrown::{HashMap, HashSet};

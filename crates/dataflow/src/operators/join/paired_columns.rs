@@ -1,4 +1,4 @@
-//! Rows of a batch beside rows that are kept, as columns.
+//! Builds columns from pairs of an input row and a stored row.
 
 use std::cell::OnceCell;
 

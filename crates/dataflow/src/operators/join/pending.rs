@@ -1,4 +1,5 @@
-//! Rows of a batch whose partners are being found: in steps, so that a row with very many fills no memory.
+//! Tracks an input batch while its matches are being found. The search runs in steps, so that a row with very many
+//! matches cannot exhaust memory.
 
 use arrow::array::{Array, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::buffer::BooleanBuffer;

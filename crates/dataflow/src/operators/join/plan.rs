@@ -1,4 +1,4 @@
-//! What a join does, out of its specification and the schemas of its inputs.
+//! Derives the execution plan of a join from its specification and its input schemas.
 
 use std::sync::Arc;
 

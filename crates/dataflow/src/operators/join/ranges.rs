@@ -1,7 +1,9 @@
-//! What a join's condition says about the order of values: its conjuncts `left < right`, with an expression over one row on each side.
+//! Extracts range predicates from a join condition. These are conjuncts of the form `left < right`, where each side is
+//! an expression over one of the two rows.
 //!
-//! They only choose which pairs are looked at; the whole condition decides about those. So an expression that cannot be computed from a
-//! row is no error here: that row is paired with all others, and the condition fails for it or does not.
+//! Range predicates only select candidate pairs; the full condition is then evaluated on each candidate. An expression
+//! that fails for a row is therefore not an error here. That row becomes a candidate for all other rows, and the full
+//! condition determines whether there is an error.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Joins in which it matters which rows have no partner: outer ones, and those that filter.
+//! Tracks and emits unmatched rows for outer, semi and anti joins.
 
 use weir_types::graph::JoinKind;
 

@@ -1,4 +1,4 @@
-//! The rows of one input of a join, by key: a list for each key, linked through the rows.
+//! Stores the rows of one join input by key. The rows of each key form a linked list.
 
 use weir_state::expiry::Expiry;
 use weir_state::keys::KeyTable;

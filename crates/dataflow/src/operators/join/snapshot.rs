@@ -1,5 +1,8 @@
-//! A join's state in snapshots: a table of rows for each input, `left` and `right`, told by their keys and numbers. Where it
-//! matters how many partners a row has, that is its last column. Joins that event time bounds, but for those of windows, also write what late rows are judged by.
+//! The snapshot format of a join: the tables `left` and `right` hold the rows of each input, identified by key and
+//! sequence number.
+//!
+//! If the join counts the matches of a row, the count is the last column. Joins that are bounded by event time, except
+//! window joins, also store the partition watermark that decides the matches of each late row.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Rows in the order of one value, which are also found by a second one: an interval tree.
+//! An interval tree, which orders rows by one value and can also search them by a second value.
 //!
-//! It is a treap. Every node knows the least and the greatest second value below it, so that a search leaves out the subtrees in
-//! which there is nothing to find (Cormen et al., "Introduction to Algorithms", interval trees).
+//! The tree is a treap. Each node stores the minimum and maximum second value of its subtree, so that a search can skip
+//! subtrees that contain no result (Cormen et al., "Introduction to Algorithms", interval trees).
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,4 +1,4 @@
-//! Joins with versions: `FOR SYSTEM_TIME AS OF` an event time.
+//! Event-time temporal joins (`FOR SYSTEM_TIME AS OF`).
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow_schema::SchemaRef;

@@ -1,4 +1,4 @@
-//! Finds rows by key: the last one that was put in under it. Rows are numbers here.
+//! A hash index that maps each key to the number of the row that was last inserted with that key.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::kernels::cast::cast;

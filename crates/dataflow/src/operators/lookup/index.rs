@@ -1,4 +1,4 @@
-//! All rows of a table in memory, by the key that a lookup join asks for.
+//! Holds all rows of a lookup table in memory, indexed by the lookup key.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
-//! Lookup joins: `JOIN t FOR SYSTEM_TIME AS OF proctime`. Every row is joined with what the table holds when the row comes.
+//! Lookup joins (`JOIN t FOR SYSTEM_TIME AS OF proctime`). Each row is joined with the contents of the table at the
+//! time when the row arrives.
 //!
-//! The table's rows are all in memory, by their key. A reader of their own keeps them up to date (see
-//! [`crate::ConnectorFactory::lookup`]); they are no state: a job that starts again reads the table anew.
+//! All rows of the table are held in memory by key, and a separate reader keeps them up to date (see
+//! [`crate::ConnectorFactory::lookup`]). They are not part of the state, so a restarted job reads the table again.
 //!
-//! Pairs are emitted in steps, so that no key, however many rows are under it, fills the memory.
+//! Matches are emitted in steps, so that a key with many rows cannot exhaust memory.
 
 mod finder;
 mod index;

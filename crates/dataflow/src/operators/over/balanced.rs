@@ -1,8 +1,9 @@
-//! Sums of floating-point numbers over frames whose results are taken back.
+//! Reproducible floating-point sums for `OVER` frames whose results can be retracted.
 //!
-//! Such a sum depends on how its terms are bracketed, and what is taken back is computed anew: it must be the same to the last bit,
-//! whichever other frames are computed beside it. So the brackets follow from the frame's own rows alone. They are those of a treap whose
-//! priorities are hashes of the rows' numbers: of any stretch of rows, that is a part of the treap of all.
+//! A floating-point sum depends on the order of its additions. A retracted result is recomputed and must equal the
+//! emitted result bit for bit, whichever other frames are computed with it. The order of additions must therefore
+//! depend only on the frame's own rows. It follows a treap whose priorities are hashes of the rows' sequence numbers,
+//! because the treap of any range of rows is a part of the treap of all rows.
 
 use std::ops::Range;
 

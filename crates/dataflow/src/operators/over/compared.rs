@@ -1,4 +1,5 @@
-//! The rows around those that a batch has brought or taken out, as they were and as they are. No others are read.
+//! Collects the rows near those that a batch inserted or removed, both before and after the change. No other rows are
+//! read.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The distinct values of a frame, as it moves on: how often each is in it, and what they come to.
+//! Maintains the distinct values of a sliding frame: the number of occurrences of each value, and their aggregate.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;

@@ -1,5 +1,6 @@
-//! How many rows make a batch with their results. A text among these may be as wide as any row of the key, and an array has all values
-//! of its frame.
+//! Estimates how many rows fit into one output batch together with their results.
+//!
+//! A string result can be as large as any row of the key, and an array result contains all values of its frame.
 
 use hashbrown::HashMap;
 use weir_state::key_hash::hash_values;

@@ -1,4 +1,4 @@
-//! Which rows each result is over, and the aggregates of them.
+//! Determines the frame of each row and computes the aggregates over it.
 
 use std::ops::Range;
 use std::sync::Arc;

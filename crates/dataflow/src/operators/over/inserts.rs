@@ -1,4 +1,4 @@
-//! Results that are final: in the order of time, over rows that only come.
+//! `OVER` aggregation of append-only input in time order. Its results are final and are never retracted.
 
 use std::ops::Range;
 

@@ -1,14 +1,18 @@
-//! OVER: aggregates over the rows around each row, each result beside its row.
+//! `OVER` aggregation, which computes aggregates over a frame of rows around each row and appends the results to that
+//! row.
 //!
-//! - In the order of event time, a row waits until the watermark has reached it; in that of processing time it does not wait.
-//!   Either way its result is final: nothing can come before it any more. A row behind the watermark is counted as late.
-//! - In any other order, over frames that do not end with their row, and over rows that are updated or deleted, results change: after every batch each row whose result
-//!   differs is emitted anew ([`updates`]).
-//! - With a time to live, a key goes with its rows and its sums when no row has come for so long, unless some wait for the
-//!   watermark. Frames that reach back a stretch of time need no time to live: the watermark or the clock ends their rows.
-//! - Only rows that some frame may still reach are kept; for frames that begin with the first row, sums so far are kept instead.
-//! - Nearly all aggregates move on with their frames ([`running`]). Arrays, and sums of distinct numbers that are no integers, do not:
-//!   where there is one, frames are read whole.
+//! - In event-time order, a row waits until the watermark reaches it. In processing-time order, it does not wait. In
+//!   both cases its result is final, because no row can be inserted before it. A row that arrives after the watermark
+//!   has passed it is counted as late.
+//! - Results can change if the order is not a time order, if the frame does not end at the current row, or if the input
+//!   is updating. After each batch, every row whose result changed is emitted again ([`updates`]).
+//! - With a state TTL, a key's rows and accumulators are removed when the key has received no row within the TTL,
+//!   unless some of its rows are waiting for the watermark. Frames that cover a time range need no TTL, because the
+//!   watermark or the clock expires their rows.
+//! - The operator keeps only the rows that a future frame can include. For frames that start at the first row, it keeps
+//!   running accumulators instead.
+//! - Nearly all aggregates are updated incrementally as the frame slides ([`running`]). The exceptions are arrays and
+//!   sums of distinct non-integer numbers. If a query has one of those, each frame is read in full.
 
 mod balanced;
 mod compared;

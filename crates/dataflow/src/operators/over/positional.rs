@@ -1,4 +1,5 @@
-//! Window functions that go by where a row is among the others, not by what their values come to.
+//! Window functions that depend on the position of a row in its partition, such as `NTILE`, rather than on an aggregate
+//! of values.
 
 use std::ops::Range;
 

@@ -1,7 +1,8 @@
-//! What the values of a frame come to, as it moves on: whatever can be put together from parts, in the order of the rows.
+//! Sliding-frame aggregation for any function whose partial results can be combined in row order.
 //!
-//! A queue is made of two stacks. The one at its front knows for each value what that one and those behind it come to; the
-//! other one is turned over into it when it is empty. So a value is combined a few times, however long the frame is.
+//! The queue consists of two stacks. For each value, the front stack stores the aggregate of that value and the later
+//! values in the stack. When the front stack is empty, the back stack is reversed into it. Each value is therefore
+//! combined only a few times, regardless of the length of the frame.
 
 use std::any::Any;
 use std::fmt::Debug;

@@ -1,4 +1,5 @@
-//! How far frames reach to either side: which rows a result is over, and so which results a row that comes or goes bears on.
+//! Computes the extent of frames in both directions: which rows a result covers, and therefore which results an
+//! inserted or removed row affects.
 
 use std::cmp::Ordering;
 use std::ops::Range;

@@ -1,8 +1,8 @@
-//! Aggregates over frames that move on with the rows of a key, so that rows cost the same however long the frames are.
+//! Incremental aggregates over sliding frames. The cost per row does not depend on the length of the frame.
 //!
-//! From counts and sums of integers, which wrap and lose nothing on the way, what a frame has left behind is taken off again. Other
-//! functions have [queues](super::queue). Nothing of this is in snapshots. For a key that was not counted yet, as after a
-//! restore, all rows are read that are kept, once.
+//! Counts and integer sums wrap around without losing information, so a row that leaves the frame is subtracted from
+//! them. Other functions use [queues](super::queue). These aggregates are not part of snapshots. If a key has none yet,
+//! for example after a restore, they are built by reading all of its stored rows once.
 
 use std::any::Any;
 use std::ops::Range;

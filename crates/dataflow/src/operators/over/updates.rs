@@ -1,8 +1,8 @@
-//! Results that change: in any order, and over rows that are also updated and deleted.
+//! `OVER` aggregation whose results can change. It supports any sort order and updating input.
 //!
-//! All rows are kept. Results that a batch may have changed are those of the rows around what it has brought or taken out
-//! ([`super::compared`]). They are computed as they were and as they are, so that no result needs to be kept; some rows at a time, with
-//! room for them in between.
+//! The operator keeps all rows. A batch can change only the results of the rows near those that it inserted or removed
+//! ([`super::compared`]). Both the old and the new results are computed, so no result has to be stored. The work
+//! proceeds a few rows at a time and waits for downstream capacity between steps.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! MATCH_RECOGNIZE: finds rows of a key that match a pattern, and gives a row for each match.
+//! `MATCH_RECOGNIZE`, which finds sequences of rows of one key that match a pattern, and emits one row per match.
 //!
-//! - In the order of event time, rows wait until the watermark has reached them; one behind it is counted as late. In that of processing
-//!   time they do not wait.
-//! - The earliest match is found first. A later row begins another one only once it is clear that no earlier one does.
-//! - Rows are kept from the one on that a match may still begin with. They are all that is in snapshots ([`search`]).
+//! - In event-time order, rows wait until the watermark reaches them, and a row that arrives after that is counted as
+//!   late. In processing-time order, rows do not wait.
+//! - The earliest match is found first. A later row starts a match only when it is certain that no earlier row does.
+//! - The operator keeps the rows from the earliest one that can still start a match. Snapshots contain only these rows
+//!   ([`search`]).
 
 mod paths;
 mod search;

@@ -1,11 +1,13 @@
-//! What the rows behind a first one can be taken for.
+//! Enumerates the ways in which the rows from a given start row can be assigned to the variables of a pattern.
 //!
-//! A pattern is a list of variables, each of which takes rows that lie side by side: where each of them ends says all about what was
-//! taken. From the first row on all ways are followed at once, a row at a time, and the first to come to the end of the pattern is the
-//! match. Of those that come there with the same row, it is the one that has stayed longer with earlier variables.
+//! A pattern is a list of variables, each of which matches consecutive rows. An assignment, called a path, is therefore
+//! fully described by the position at which each variable ends. All paths are advanced together, one row at a time, and
+//! the first path to reach the end of the pattern is the match. If several reach it on the same row, the path that
+//! assigns more rows to earlier variables wins.
 //!
-//! The rules are Flink's, and not those of regular expressions: a greedy variable keeps every row that it could take from those behind
-//! it, even if there is no match then. That holds for the variable right behind it, and where that is left out, for what follows.
+//! The rules are those of Flink, not those of regular expressions. A greedy variable never yields a row that it could
+//! match to a later variable, even if the pattern then fails to match. This applies to the next variable and, if that
+//! one is skipped, to the variables after it.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;

@@ -1,7 +1,8 @@
-//! The search for matches among the rows of a key.
+//! Searches the rows of a key for matches of a pattern.
 //!
-//! It goes from one first row to the next, and looks at those behind it until there is a match, or can be none. So the rows from the
-//! first one on are all that has to be kept: what was found out about them is found out again from them, after a restore.
+//! The search tries each start row in turn, and examines the following rows until it finds a match or no match is
+//! possible. Only the rows from the current start row onward have to be stored. After a restore, the progress of the
+//! search is recomputed from them.
 
 use weir_state::values::Form;
 use weir_types::graph::{PatternSpec, PatternVariable, SkipTo};

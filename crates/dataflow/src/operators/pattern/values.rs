@@ -1,4 +1,4 @@
-//! What conditions and results read of the rows that were taken.
+//! Computes the values that the conditions and measures of a pattern read from the matched rows.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Deduplication: of the rows of each key, the first one in an order.
+//! Deduplication, which keeps the first row of each key in a given order.
 //!
-//! A key has one row, which lies in the key's own slot. Rows are compared by a word each, and only the last one standing of a
-//! batch is copied. Of rows that the order leaves equal, the oldest stays; or the newest, if that is what is asked for
+//! Each key has one row, which is stored in the key's slot. Rows are compared by one machine word each, and only the
+//! final winner within a batch is copied. On a tie the oldest row wins, or the newest if the query asks for it
 //! (`ORDER BY` event time or processing time `DESC`).
 
 use std::cmp::Ordering;

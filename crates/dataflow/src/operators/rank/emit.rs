@@ -1,4 +1,4 @@
-//! What a batch has changed about the rows that pass.
+//! Emits the changes that a batch has caused in the Top-N result.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Rows that only come: what cannot pass any more is forgotten at once.
+//! Top-N over append-only input. A row that can no longer be in the result is discarded immediately.
 
 use std::mem;
 

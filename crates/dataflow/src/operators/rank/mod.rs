@@ -1,14 +1,14 @@
-//! Top-N: ranks the rows of each key, and passes on those whose rank lies in a range.
+//! Top-N, which ranks the rows of each key and emits those whose rank is in a given range.
 //!
-//! - A key emits once per batch what has become of its rows and ranks, whatever happens to them within the batch. Where ranks are
-//!   told or one row passes, that is an update of each place; else rows come and go.
-//! - Over rows that only come, no more is kept than may still pass: a row is compared with the last of its key before
-//!   anything of it is copied, and one that is overtaken within its batch never is. Over rows that are also taken back, all
-//!   are kept.
-//! - The Top-N of windows is emitted once, when the watermark passes the window's end, and then forgotten.
-//! - Where the newest row of each key passes, whatever order they come in, what is taken back of a key that is not known passes too:
-//!   its state has been forgotten, or began later than what stands behind it.
-//! - Where one row of each key passes and rows only come, [`deduplicate::Deduplicate`] takes its place.
+//! - Each key emits the net changes to its rows and ranks once per batch. If the output includes the rank or has one
+//!   row per key, the changes are updates of each position. Otherwise they are inserts and deletes of rows.
+//! - For append-only input, the operator keeps only rows that can still be in the result. A row is compared with the
+//!   last stored row of its key before it is copied, and a row that is displaced within its own batch is never copied.
+//!   For input with retractions, all rows are kept.
+//! - A window Top-N is emitted once, when the watermark passes the end of the window, and its state is then removed.
+//! - If the operator selects the newest row of each key, regardless of arrival order, it also forwards retractions for
+//!   unknown keys. The state of such a key has expired, or was started later than the state downstream.
+//! - If the result has one row per key and the input is append-only, [`deduplicate::Deduplicate`] is used instead.
 
 mod deduplicate;
 mod emit;

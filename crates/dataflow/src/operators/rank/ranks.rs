@@ -1,4 +1,4 @@
-//! Which rows of a key pass, and what their ranks are.
+//! Determines which rows of a key are in the Top-N result, and computes their ranks.
 
 use std::cmp::Ordering;
 

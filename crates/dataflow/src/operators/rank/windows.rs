@@ -1,4 +1,4 @@
-//! The Top-N of windows: emitted once, when the watermark passes the window's end.
+//! Window Top-N, which emits its result once, when the watermark passes the end of the window.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Rows that are also updated and deleted: all are kept, and found again by what tells them apart.
+//! Applies updating input to the sorted rows. All rows are stored, and an update or delete finds its row by the columns
+//! that identify it.
 
 use std::mem;
 

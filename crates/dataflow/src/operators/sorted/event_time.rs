@@ -1,4 +1,4 @@
-//! Rows that wait for the watermark, and those that come behind it.
+//! Tracks the rows that wait for the watermark, and detects late rows.
 
 use std::collections::{BTreeMap, VecDeque};
 

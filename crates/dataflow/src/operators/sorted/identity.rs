@@ -1,4 +1,4 @@
-//! Finds the row that a change is about: by its whole content, or by the columns that tell rows apart.
+//! Finds the stored row that a change refers to, either by the whole row or by its unique key.
 
 use hashbrown::HashTable;
 use weir_state::rows::{Layout, RowTable};

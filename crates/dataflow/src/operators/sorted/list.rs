@@ -1,7 +1,7 @@
-//! The rows of one key in their order.
+//! The sorted list of the rows of one key.
 //!
-//! A list is one run of entries while it is short. A long one is cut into runs, so that adding and removing costs no more than
-//! moving the entries of one of them.
+//! A short list is a single run of entries. A long list is split into runs, so that an insertion or a removal moves the
+//! entries of at most one run.
 
 use std::mem;
 use std::ops::Range;

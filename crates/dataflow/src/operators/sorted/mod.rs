@@ -1,7 +1,8 @@
-//! Rows of keys, kept whole and in an order: what ranking and framing rows have in common.
+//! Stores whole rows per key in sorted order. Top-N and `OVER` aggregation share this code.
 //!
-//! Rows lie in a [`RowTable`], keys beside it; the order of each key's rows is kept in memory only, and found again on
-//! restore. Among rows that the order leaves equal, the older ones come first, or the newer ones where that is asked for.
+//! Rows are stored in a [`RowTable`], and keys are stored separately. The order of each key's rows exists only in
+//! memory and is rebuilt on restore. Among rows that compare equal, older rows come first, unless the operator asks for
+//! newer rows first.
 
 mod changing;
 mod event_time;

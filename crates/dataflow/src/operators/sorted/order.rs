@@ -1,4 +1,5 @@
-//! How rows of one key are compared: by a word each, and by their columns only where the words do not tell.
+//! Compares the rows of one key. Each row has a one-word sort prefix, and columns are compared only if the prefixes do
+//! not decide the order.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Which columns of the input are keys, which are values, and how rows are ordered.
+//! Divides the input columns into keys and values, and defines the sort order of the rows.
 
 use arrow_schema::{Schema, SchemaRef};
 use weir_state::rows::RowFields;

@@ -1,4 +1,4 @@
-//! Rows of a batch and rows that are kept, together as columns.
+//! Builds columns from a mixture of input rows and stored rows.
 
 use std::cell::OnceCell;
 

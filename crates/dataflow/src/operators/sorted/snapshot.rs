@@ -1,4 +1,4 @@
-//! Rows of keys in snapshots: a table with a row for each, told by its key and its number.
+//! The snapshot format of sorted rows: one table with an entry for each row, identified by its key and sequence number.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::buffer::ScalarBuffer;

@@ -1,4 +1,4 @@
-//! Rows by slice of time.
+//! Groups the rows of a batch by time slice.
 
 use hashbrown::HashMap;
 

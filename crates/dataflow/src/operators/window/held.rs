@@ -1,5 +1,7 @@
-//! Rows that came too late for some of the windows that overlap at their time, judged by their own partition, while other partitions
-//! keep these windows open: they wait in slices of their own until such a window has fired, and count for the later ones.
+//! Holds rows that are late for some, but not all, of their overlapping windows.
+//!
+//! A row can be late for a window by the watermark of its own partition while other partitions keep that window open.
+//! Such rows wait in separate slices until the window has fired, and then count toward the later windows.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

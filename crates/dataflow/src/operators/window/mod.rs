@@ -1,16 +1,19 @@
-//! The window aggregate: groups rows by key and window, and emits one row per key when the watermark passes the window's end.
+//! The window aggregate. It groups rows by key and window, and emits one row per key when the watermark passes the end
+//! of the window.
 //!
-//! - A window `[start, end)` fires when the watermark reaches `end - 1`. Windows fire in the order of their ends, each once.
-//! - A row is late if event time had passed every window that it belongs to: that of its partition before the row, see
-//!   [`Collector::passed`], which this operator's never overtakes while the partition is not idle. It is counted, and leaves through [`Output::Late`] if
-//!   asked for. A row of overlapping windows some of which are over counts for the others.
-//! - A window without rows emits nothing, an aggregate without keys included.
-//! - Windows of processing time hold the rows that come while the clock stands between their borders, and fire when it passes
-//!   the end. The maximum watermark, which is the end of all input, fires those that are open. No row is late. Snapshots have the
-//!   instant up to which they have fired in place of event time.
-//! - A snapshot is taken between calls of [`Operator::advance`] that ended with [`Progress::Done`]: the task loop passes no
-//!   barrier on while a watermark has more to emit. State is then exactly the slices of windows that have not fired, and
-//!   the watermark tells which have.
+//! - A window `[start, end)` fires when the watermark reaches `end - 1`. Each window fires once, in the order of window
+//!   ends.
+//! - A row is late if the watermark that its partition had before the row ([`Collector::passed`]) has passed all of the
+//!   row's windows. The operator's watermark never exceeds that watermark unless the partition is idle. A late row is
+//!   counted, and is emitted on [`Output::Late`] if the job requests that. If only some of a row's overlapping windows
+//!   have closed, the row counts toward the others.
+//! - An empty window emits nothing, even if the aggregate has no keys.
+//! - A processing-time window contains the rows that arrive between its start and its end, and fires when the clock
+//!   passes the end. The maximum watermark, which marks the end of all input, fires all open windows. No row is late.
+//!   Instead of a watermark, snapshots store the time up to which windows have fired.
+//! - A snapshot is taken only after [`Operator::advance`] has returned [`Progress::Done`], because the task loop
+//!   processes no barrier while a watermark has output pending. The state then consists of exactly the slices of the
+//!   windows that have not fired, and the watermark identifies those that have.
 
 pub(crate) mod groups;
 mod held;

@@ -1,4 +1,4 @@
-//! What a window aggregate needs to know beside keys and calls: its time, and how windows lie in it.
+//! The window-specific part of a window aggregate's plan: the time attribute and the layout of the windows.
 
 use arrow::array::ArrayRef;
 use arrow::buffer::ScalarBuffer;

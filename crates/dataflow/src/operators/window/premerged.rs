@@ -1,9 +1,9 @@
-//! Slices of overlapping windows, merged in advance: what one window needs of them serves those after it.
+//! Merges the slices of overlapping windows in advance, so that later windows reuse the work done for earlier ones.
 //!
-//! Neighbouring windows share nearly all of their slices, which may be thousands. So slices are merged by eights, the results by
-//! eights again, and so on; a window is put together from the longest of these blocks that lie within it, a few dozen at most. A block
-//! that is not much smaller than its parts would save little and is not kept, so that all blocks take no more than the slices do.
-//! Snapshots have the slices alone.
+//! Adjacent windows share nearly all of their slices, of which there may be thousands. Slices are therefore merged into
+//! blocks of eight, those blocks into blocks of eight again, and so on. A window is assembled from the longest blocks
+//! that it contains, which are a few dozen at most. A block that is not much smaller than its parts would save little
+//! and is discarded, so all blocks together use no more memory than the slices. Snapshots contain only the slices.
 
 use std::collections::BTreeMap;
 

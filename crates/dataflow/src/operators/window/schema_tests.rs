@@ -1,4 +1,4 @@
-//! What is said beforehand of a window aggregate's state is what it writes.
+//! Tests that a window aggregate writes the state tables that restore plans expect.
 
 use std::sync::Arc;
 

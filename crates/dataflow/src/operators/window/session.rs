@@ -1,14 +1,18 @@
-//! The session aggregate: groups rows by key and by stretches of activity, which end after a gap without rows.
+//! The session window aggregate. It groups rows by key and by periods of activity, each of which ends after a gap
+//! without rows.
 //!
-//! - A row at `t` alone makes the session `[t, t + gap)`. Sessions of a key that overlap or touch are one: rows exactly a gap
-//!   apart belong together. A session fires when the watermark reaches its end, at which a row may still continue it, and is gone then.
-//!   So event time stays an instant back behind this operator.
-//! - A row is late if event time had passed the session that it belongs to or would make: that of its partition before the row, see
-//!   [`Collector::passed`]. It is counted, and leaves through
-//!   [`Output::Late`] if asked for.
-//! - Every session has a slot with its accumulators. Rows mostly belong to the latest of their key; others are found by their
-//!   start. What rows add is folded in for the whole batch at once, but before two sessions are joined.
-//! - Each session has one timer. Rows move its end and leave the timer; when it goes off too early, it is set again.
+//! - A single row at time `t` creates the session `[t, t + gap)`. Sessions of a key that overlap or touch are merged,
+//!   so rows exactly one gap apart are in the same session. Because a row at the end of a session can still extend it,
+//!   the session fires, and is removed, only when the watermark reaches that end. The output watermark is therefore
+//!   held back by one millisecond.
+//! - A row is late if the watermark that its partition had before the row ([`Collector::passed`]) has passed the
+//!   session that the row would join or create. A late row is counted, and is emitted on [`Output::Late`] if the job
+//!   requests that.
+//! - Each session has a slot with its accumulators. Most rows belong to the latest session of their key; other sessions
+//!   are looked up by their start. Rows are accumulated once for the whole batch, and also before two sessions are
+//!   merged.
+//! - Each session has one timer. A row that extends the session does not move the timer. If the timer fires too early,
+//!   it is set again.
 
 mod snapshot;
 

@@ -1,11 +1,15 @@
-//! A window aggregate's state in snapshots: one table of groups, and one per set of distinct values.
+//! The snapshot format of a window aggregate: one table of groups, and one table per set of distinct values.
 //!
-//! Columns of `groups`, by their ids: `key_hash`, `slice_start`, `key<i>` for every key, then for aggregate `i` (by its
-//! position) `agg<i>.count`, `agg<i>.value` (with `agg<i>.overflow` for sums of decimals), or `agg<i>.sum` and
-//! `agg<i>.count` of a mean. Columns of `distinct<i>`: `key_hash`, `slice_start`, the keys, `value`, and `seen`, a bit per
-//! filter. Rows that came too late for some windows of their slices have the same tables once more, `late` and `late_distinct<i>`, with
-//! `first_end` behind `slice_start`: the end of the first window that they count for. What they are called says the
-//! [`crate::operators::aggregate::names`] module.
+//! The tables have these columns, listed by id:
+//!
+//! - `groups` has `key_hash`, `slice_start`, `key<i>` for each key, and then the columns of each aggregate. For the
+//!   aggregate at position `i`, these are `agg<i>.count`, or `agg<i>.value` (with `agg<i>.overflow` for a decimal sum),
+//!   or `agg<i>.sum` and `agg<i>.count` for an average.
+//! - `distinct<i>` has `key_hash`, `slice_start`, the keys, `value`, and `seen`, which has one bit per filter.
+//! - `late` and `late_distinct<i>` hold the rows that were late for some windows of their slice. They have the same
+//!   columns, plus `first_end` after `slice_start`: the end of the first window that the rows count toward.
+//!
+//! The [`crate::operators::aggregate::names`] module defines the display names of the columns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

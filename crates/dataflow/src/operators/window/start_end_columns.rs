@@ -1,4 +1,4 @@
-//! The borders of fired windows as columns.
+//! Builds the start and end columns of fired windows.
 
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, TimeUnit};

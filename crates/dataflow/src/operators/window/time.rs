@@ -1,8 +1,8 @@
-//! Window arithmetic. All times in milliseconds; windows are `[start, start + size)`.
+//! Window arithmetic. All times are in milliseconds, and a window is the interval `[start, start + size)`.
 //!
-//! Windows are made of slices: the greatest stretches of time that no window border cuts. A row goes into one slice; a
-//! window that fires merges its slices. Tumbling windows are one slice each; a growing window has those of the one before it
-//! and one more.
+//! Windows consist of slices, which are the longest intervals that contain no window boundary. Each row is added to one
+//! slice, and a window merges its slices when it fires. A tumbling window is a single slice. A cumulating window has
+//! the slices of the previous window and one more.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::ScalarBuffer;

@@ -1,4 +1,4 @@
-//! A chain's part in snapshots: its operators freeze their state, and get it back before anything else.
+//! Freezes the state of a chain's operators for a snapshot, and restores it before the chain processes any input.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -1,10 +1,15 @@
-//! The exchanges out of an operator chain: routing, coalescing, and event time behind the rows.
+//! The output exchanges of an operator chain. They route rows, coalesce them into batches, and send watermarks after
+//! the rows.
 //!
-//! Invariants, per channel: rows keep their order; a watermark, barrier or end never overtakes rows emitted before it;
-//! a barrier is preceded by the latest watermark, so that at a barrier all subtasks behind the exchange hold the same
-//! one. Rows leave when a batch is full, when the buffer timeout has passed, and before a barrier or the end.
-//! Watermarks are merged into the latest and sent at most every [`WATERMARK_INTERVAL`], and at once when the input turns
-//! idle or ends, late rows follow, or a barrier passes. Time is an argument here.
+//! Each channel has these invariants:
+//!
+//! - Rows keep their order.
+//! - A watermark, a barrier or the end of input never overtakes rows that were emitted before it.
+//! - The latest watermark precedes each barrier, so all downstream subtasks have the same watermark at a barrier.
+//!
+//! Rows are sent when a batch is full, when the buffer timeout expires, and before a barrier or the end of input. Only
+//! the latest watermark is sent, at most once per [`WATERMARK_INTERVAL`]. It is sent immediately when the input becomes
+//! idle or ends, before late rows, and before a barrier. The caller passes in the current time.
 
 mod partition;
 mod target;

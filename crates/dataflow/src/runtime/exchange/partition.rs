@@ -1,7 +1,8 @@
-//! Divides a batch by the subtasks that own its rows: hash once, sort row numbers by owner, gather once.
+//! Partitions a batch among the subtasks that own its keys. It hashes the keys once, sorts the row numbers by owner,
+//! and gathers the rows once.
 //!
-//! Invariant: every row goes to exactly the subtask whose key range holds the hash of its key, and rows of one owner keep
-//! their order.
+//! Invariant: each row goes to exactly the subtask whose key range contains the hash of its key, and the rows for one
+//! subtask keep their order.
 
 use std::ops::Range;
 

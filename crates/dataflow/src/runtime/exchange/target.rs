@@ -1,4 +1,4 @@
-//! One channel out of an exchange and the rows that wait to fill a batch for it.
+//! One output channel of an exchange, with the rows that are buffered for its next batch.
 
 use std::task::{Context, Poll};
 

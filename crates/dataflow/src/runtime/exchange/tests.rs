@@ -1,4 +1,4 @@
-//! Tests of exchanges: ownership, order, when rows and watermarks leave.
+//! Tests of exchanges: key ownership, ordering, and the times at which rows and watermarks are sent.
 
 use std::sync::Arc;
 use std::task::Context;

@@ -1,7 +1,7 @@
-//! An operator's state on the disk, and the threads that work on it.
+//! An operator's spilled state, and the background jobs that read and write it.
 //!
-//! The tables are lent to one job at a time, for which the operator waits. A merge runs beside that and beside the operator: it reads
-//! runs that do not change, and its result is adopted by a job.
+//! The tables are lent to one background job at a time, and the operator waits for that job. A merge runs concurrently
+//! with both the job and the operator. It reads immutable runs, and a later job installs its result.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -1,11 +1,15 @@
-//! State beyond memory, for any operator that keeps it by key.
+//! Spilling, which lets the state of any keyed operator grow beyond memory.
 //!
-//! The operator knows nothing of a disk. When memory is short it is frozen, as for a snapshot, and replaced by one without state; what
-//! it had becomes a run on the disk ([`weir_state::spill`]). Before it is given rows, their keys are restored to it from the runs.
-//! Before it is told of a time, the keys that wait for it are ([`sweep`]). While nothing is on the disk, calls pass through.
+//! The operator itself never accesses the disk. When memory is low, it is frozen as for a snapshot and replaced by an
+//! empty instance, and its state is written to disk as a sorted run ([`weir_state::spill`]). Before the operator
+//! receives rows, their keys are restored from the runs. Before it receives a watermark or a clock tick, the keys with
+//! due timers are restored ([`sweep`]). While nothing is spilled, calls go straight to the operator.
 //!
-//! Invariants: the operator has all of a key before it works on it; it is frozen, and keys are restored to it, only while it has
-//! nothing more to emit; its thread never waits for a disk.
+//! Invariants:
+//!
+//! - The operator has the complete state of a key before it processes that key.
+//! - The operator is frozen, and keys are restored into it, only when it has no output pending.
+//! - The compute thread never blocks on disk I/O.
 
 mod disk;
 mod restore;

@@ -1,6 +1,7 @@
-//! What the operators of a TaskManager share for state by key: memory, a disk, and threads that wait for it.
+//! The resources that the keyed operators of a TaskManager share: memory, a spill disk, and threads for blocking I/O.
 //!
-//! Nobody tells an operator to give up its memory. Each looks whether all hold too much, and does so if it is one of the large ones.
+//! No central component tells an operator to spill. Each operator checks whether the total memory use is too high, and
+//! spills if it is one of the large consumers.
 
 use std::future::poll_fn;
 use std::pin::Pin;

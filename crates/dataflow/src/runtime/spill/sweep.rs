@@ -1,8 +1,9 @@
-//! Time passes for keys that are on the disk, too.
+//! Fires the timers of spilled keys.
 //!
-//! Those that are due come back to the operator before it is told of the time. If they do not all fit, it is told with as many as do,
-//! and is spilled; the next operator begins at the old time again, with the next keys. So every key goes through the same times as if
-//! it were in memory, while results of different keys may come in another order.
+//! Keys whose timers are due are restored into the operator before its time advances. If they do not all fit into
+//! memory, the operator advances with the keys that fit and is then spilled. A new instance starts again from the old
+//! time with the next keys. Every key therefore sees the same sequence of times as if it were in memory, but the
+//! results of different keys may be emitted in a different order.
 
 use weir_types::Result;
 

@@ -1,4 +1,5 @@
-//! Builds a subtask from its plan: the chain's tree from the graph's chained edges, exchanges from all others.
+//! Builds a subtask from its plan. The chained edges of the job graph become the operator tree, and all other edges
+//! become exchanges.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

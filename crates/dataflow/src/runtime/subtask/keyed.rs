@@ -1,4 +1,4 @@
-//! Makes the operators that keep state by key; one that spills needs a new one, without state, each time.
+//! Creates keyed operators. An operator that spills needs a new, empty instance after every spill.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Which rows are late is the same however partitions are cut into batches, whenever they come, and at any parallelism.
+//! Tests that the same rows are late regardless of batch boundaries, arrival times and parallelism.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Which checkpoint a subtask's next one builds on, and what that consists of.
+//! Tracks the base of a subtask's next incremental checkpoint, and the runs that the base consists of.
 //!
-//! Invariant: what has changed is told since a checkpoint that has completed, and that is the very one whose runs the next
-//! checkpoint adds to. A barrier names it; if it is not known here, everything is written anew. So a new attempt, which
-//! knows none, never builds on files of another.
+//! Invariant: operators report their changes relative to a completed checkpoint, and the next checkpoint adds to the
+//! runs of that same checkpoint. The barrier names the base. If the subtask does not know that base, it writes its full
+//! state. A new attempt knows no base, so it never builds on the files of another attempt.
 
 use std::sync::Arc;
 

@@ -1,17 +1,23 @@
 //! One subtask: an operator chain with its inputs and outputs, and the task loop that drives it.
 //!
-//! Invariants: everything that happens to the chain passes through one queue of [`Work`], in the order of the inputs; a
-//! step is taken only when there is room downstream; control messages are never kept waiting by data for longer than a
-//! step. A failed snapshot is declined and never ends the subtask.
+//! Invariants:
 //!
-//! How a subtask ends:
-//! - A source subtask that has read all of its splits sends the maximum watermark, reports [`SubtaskEvent::Drained`] and
-//!   stays: its channels remain open and it answers barriers with its final positions, so that snapshots go on while
-//!   other subtasks still read. On [`Control::Finish`] it ends its channels.
-//! - After the barrier of a stop, sources emit nothing until [`Control::Outcome`] says how the snapshot ended. If it
-//!   completed they end. If it failed, a suspended source reads on; a drained one fails, as its windows have fired.
-//! - Every other subtask ends when all of its inputs have. Only the maximum watermark fires what is left, and only a
-//!   source sends it, so the end of input alone fires nothing.
+//! - All input of the chain passes through one queue of [`Work`], in the order of arrival.
+//! - The loop takes a step only when there is capacity downstream.
+//! - Data never delays a control message by more than one step.
+//! - A failed snapshot is declined and does not end the subtask, unless spilled state is unreadable or the job was
+//!   drained.
+//!
+//! A subtask ends as follows:
+//!
+//! - A source subtask that has read all of its splits sends the maximum watermark, reports [`SubtaskEvent::Drained`]
+//!   and keeps running. Its channels stay open and it acknowledges barriers with its final positions, so that snapshots
+//!   continue while other subtasks are still reading. It ends its channels on [`Control::Finish`].
+//! - After the barrier of a stop, a source emits nothing until [`Control::Outcome`] reports the result of the snapshot.
+//!   If the snapshot completed, the source ends. If it failed, a suspended source resumes reading, and a drained source
+//!   fails because its windows have already fired.
+//! - Every other subtask ends when all of its inputs have ended. The end of input alone fires no windows or timers.
+//!   Only the maximum watermark fires the remaining ones, and only a source sends it.
 
 mod build;
 mod deferred_watermark;

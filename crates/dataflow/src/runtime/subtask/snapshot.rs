@@ -1,15 +1,20 @@
-//! The asynchronous part of snapshots: writes frozen state and waits for sinks, beside further processing.
+//! The asynchronous part of a snapshot, which writes the frozen state and waits for the sinks while the subtask
+//! continues processing.
 //!
-//! Invariant: an acknowledgement is sent only after everything it names is durable; every snapshot that began here ends
-//! in one acknowledgement or one refusal, unless it was aborted from outside. Files of a snapshot that was not acknowledged
-//! are deleted here, as its directory may have been swept before they were complete. Every byte is drawn from what was
-//! granted before it is written.
+//! Invariants:
 //!
-//! Savepoints, and the checkpoints of a job that wants them so, are written whole, into their own directories. Files of
-//! incremental checkpoints lie in the job's shared directory: later checkpoints refer to them as well.
+//! - An acknowledgement is sent only after everything that it refers to is durable.
+//! - Every snapshot that starts here is acknowledged once or declined once, unless it is aborted from outside.
+//! - The subtask deletes its files of an unacknowledged snapshot, because the snapshot's directory may have been
+//!   cleaned up before those files were complete.
+//! - Every byte is charged to a grant before it is written.
 //!
-//! A snapshot that fails leaves the subtask running, with one exception: if spilled state cannot be read, no later snapshot could succeed,
-//! so the subtask fails and the job is restored from its last snapshot.
+//! Savepoints, and the checkpoints of a job that is configured for full checkpoints, are written in full into their own
+//! directories. The files of incremental checkpoints are stored in the job's shared directory, because later
+//! checkpoints also refer to them.
+//!
+//! A failed snapshot leaves the subtask running, with one exception. If spilled state cannot be read, no later snapshot
+//! could succeed, so the subtask fails and the job is restored from its last snapshot.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

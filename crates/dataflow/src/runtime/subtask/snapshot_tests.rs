@@ -1,4 +1,4 @@
-//! Tests of snapshots that are given up while their files are written: nothing of them stays.
+//! Tests that a snapshot that is aborted while its files are being written leaves no files behind.
 
 use std::path::Path;
 use std::sync::mpsc as blocking;

@@ -1,8 +1,11 @@
-//! A session aggregate's state in snapshots: one table of sessions, and one per set of distinct values.
+//! The snapshot format of a session window aggregate: one table of sessions, and one table per set of distinct values.
 //!
-//! Columns of `groups`, by their ids: `key_hash`, `session` (a number that tells the sessions of a key apart), `key<i>` for
-//! every key, `start`, `end`, then those of the aggregates, as in other window aggregates. Columns of `distinct<i>`:
-//! `key_hash`, `session`, the keys, `value`, and `seen`, a bit per filter; these tables are written whole.
+//! The tables have these columns, listed by id:
+//!
+//! - `groups` has `key_hash`, `session` (a number that distinguishes the sessions of a key), `key<i>` for each key,
+//!   `start`, `end`, and then the aggregate columns, as in other window aggregates.
+//! - `distinct<i>` has `key_hash`, `session`, the keys, `value`, and `seen`, which has one bit per filter. These tables
+//!   are always written in full.
 
 use std::sync::Arc;
 
