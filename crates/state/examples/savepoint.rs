@@ -1,9 +1,15 @@
-//! How fast whole snapshots of a state table are written and read back, by the width of its rows, beside what the disk itself
-//! takes one after the other in the same minute. Nothing else runs; no barriers, no grants.
+//! Measures how fast full snapshots of a state table are written and read, for several row widths.
 //!
-//! `cargo run --release -p weir-state --example savepoint -- [ROWS [DIRECTORY [WRITERS [WIDTH]]]]` prints a table; medians of five
-//! rounds, each of which writes a snapshot and then as many bytes of noise, both fsynced. Each writer is a thread with a part of the
-//! rows, as each subtask of a job has. Of what they wrote, the first one's part is read back.
+//! For comparison, it measures the disk's sequential write rate in the same minute. Nothing else runs, and there are no
+//! barriers or grants.
+//!
+//! ```text
+//! cargo run --release -p weir-state --example savepoint -- [ROWS [DIRECTORY [WRITERS [WIDTH]]]]
+//! ```
+//!
+//! The command prints the medians of five rounds. Each round writes a snapshot and then the same number of random
+//! bytes, and fsyncs both. Each writer is a thread that has a part of the rows, like a subtask of a job. Only the first
+//! writer's part is read back.
 
 #![expect(clippy::unwrap_used, reason = "a measurement that fails may panic")]
 

@@ -1,12 +1,12 @@
-//! State tables, snapshot files and manifests, restore.
+//! State tables, snapshot files and manifests, and restore.
 //!
-//! - `tables`: the state of a running operator, in memory;
-//! - `format`: the files and manifests of snapshots, as `docs/internals/state-format.md` specifies them;
-//! - `snapshot`: how state gets into them, and back;
-//! - `spill`: state that memory has no room for.
+//! - `tables` holds the in-memory state of a running operator.
+//! - `format` defines the files and manifests of snapshots, as `docs/internals/state-format.md` specifies them.
+//! - `snapshot` writes state to those files and reads it back.
+//! - `spill` stores the state that does not fit into memory.
 //!
-//! Invariant: a snapshot's synchronous part copies handles, never rows; whatever is named by a manifest is on disk,
-//! checksummed, and was written once.
+//! Invariants: the synchronous part of a snapshot copies handles, never rows. Every file that a manifest lists is on
+//! disk, has a checksum, and was written only once.
 
 pub mod footprint;
 mod format;

@@ -1,4 +1,5 @@
-//! The memory accounting of snapshots against an allocator that counts, and merges that lack memory or cannot read their input.
+//! Checks the memory accounting of snapshots against a counting allocator, and tests merges that run out of memory or
+//! cannot read their input.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::collections::BTreeMap;

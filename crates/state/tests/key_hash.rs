@@ -1,4 +1,5 @@
-//! The placement of keys never changes: vectors from `docs/internals/state-format.md`, and equality over all layouts.
+//! Tests that key hashes never change: they match the vectors in `docs/internals/state-format.md`, and are equal for
+//! all array layouts.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The key table against a map: lookups, removal, reuse of slots, snapshots taken between.
+//! Compares the key table with a map across lookups, removals, slot reuse and snapshots.
 #![expect(clippy::panic, clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What snapshots hold in memory is counted: never less than they hold, and nothing once they are gone.
+//! Tests that the memory charged to snapshots is never less than they hold, and returns to zero when they are dropped.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! The merged view of a table: later files replace rows of earlier ones, whatever blocks they lie in.
+//! Tests of the merged view of a table: rows in later files replace rows in earlier files, regardless of block
+//! boundaries.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
-//! Incremental checkpoints against a model: whatever changes, goes, completes, is aborted or is merged, a checkpoint's runs
-//! amount to the state as of its barrier; and what they take follows what has changed.
+//! Compares incremental checkpoints with a model, across arbitrary updates, deletes, completions, aborts and merges.
+//!
+//! The runs of a checkpoint must equal the state as of its barrier, and their size must be proportional to the changes.
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};

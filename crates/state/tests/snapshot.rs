@@ -1,4 +1,5 @@
-//! Snapshot files and manifests: what is written is read back at any parallelism; damage is named, never overlooked.
+//! Tests that snapshot files and manifests can be read back at any parallelism, and that damage is always detected and
+//! reported.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "helpers of tests may panic")]
 
 use std::cell::Cell;

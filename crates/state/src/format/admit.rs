@@ -1,8 +1,11 @@
-//! What a state file must be like before Arrow's reader may see it: that reader trusts lengths, and panics on what no writer
-//! of its own writes. Checksums do not help where whoever wrote the file wrote the manifest too.
+//! Validates a state file before Arrow's reader sees it.
 //!
-//! Promise: what passes here takes no more memory than its size allows, and is read without a panic unless a compressed
-//! buffer lies about how long it becomes, which only its making tells: [`crate::format::file`] catches that one.
+//! Arrow's reader trusts the lengths in a file, and panics on input that its own writer would not produce. Checksums do
+//! not help if the author of the file also wrote the manifest.
+//!
+//! Invariant: a file that passes these checks needs no more memory than its size allows, and is read without a panic.
+//! The exception is a compressed buffer that declares a wrong uncompressed length, which only decompression reveals.
+//! [`crate::format::file`] handles that case.
 
 use std::io::Read;
 

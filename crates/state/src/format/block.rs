@@ -1,8 +1,10 @@
-//! Blocks of a state file as bytes: record batches as Arrow IPC messages (<https://arrow.apache.org/docs/format/Columnar.html>).
+//! Encodes the blocks of a state file, which are record batches in the form of Arrow IPC messages
+//! (<https://arrow.apache.org/docs/format/Columnar.html>).
 //!
-//! Arrow's own writer compresses all buffers of a batch or none. Here each buffer is compressed if a sample of it says that
-//! this pays: the hashes that rows are sorted by never shrink, and keys seldom do by enough for what it costs; counts, small
-//! numbers, starts of windows and most texts do. A buffer that is not compressed says so (a length of -1), as Arrow has it.
+//! Arrow's own writer compresses either all buffers of a batch or none. This encoder compresses a buffer only if a
+//! sample shows that it is worthwhile. Key hashes never compress, and keys rarely compress enough to justify the cost.
+//! Counts, small numbers, window starts and most strings do. An uncompressed buffer is marked with a length of -1, as
+//! the Arrow format specifies.
 
 use std::io::Write;
 

@@ -1,8 +1,9 @@
-//! What a column of a state table is, apart from what it is called.
+//! The identity of a state table's column, which is independent of its name.
 //!
-//! Columns are named for people, after the query that wrote them; a renamed alias renames a column. What a column *is*
-//! stands in its metadata: its id under `weir.column`, stable as long as the state means the same, and its role under
-//! `weir.role`. State is matched by ids, never by names. A column without an id has its name as id.
+//! Column names are for display and come from the query that wrote the state, so renaming an alias renames a column.
+//! The identity is in the column's metadata: `weir.column` holds an id that is stable as long as the state has the same
+//! meaning, and `weir.role` holds the column's role. State is matched by id, never by name. If a column has no id, its
+//! name serves as the id.
 
 use arrow::datatypes::{DataType, Field, Schema};
 

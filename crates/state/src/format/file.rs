@@ -1,8 +1,9 @@
-//! State files: rows of one table, sorted by key hash, as an Arrow IPC file with LZ4 (`docs/internals/state-format.md`).
+//! State files. A state file holds rows of one table, sorted by key hash, as an Arrow IPC file with LZ4 compression
+//! (`docs/internals/state-format.md`).
 //!
-//! Each record batch of the file is a block that can be read by itself; the manifest lists the blocks with their hash
-//! ranges and checksums. Whatever the manifest's checksums do not cover directly (header and footer) is covered by the
-//! checksum of the whole file, which is the combination of those of its parts.
+//! Each record batch in the file is a block that can be read independently. The manifest lists the blocks with their
+//! hash ranges and checksums. The header and the footer have no checksums of their own in the manifest. They are
+//! covered by the checksum of the whole file, which combines the checksums of its parts.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! The manifest: the file that makes a directory of state files a snapshot.
+//! The manifest, which is the file that turns a directory of state files into a snapshot.
 //!
-//! Invariant: under the manifest's name there is, for ever, at most one thing: a complete manifest or an abort marker,
-//! whoever was first. A manifest bears the nonce of the reservation that it was written under, so that a writer whose
-//! answer got lost recognises its own. Deleting goes manifest, files, directory: an interrupted deletion leaves nothing that
-//! could pass for a snapshot, and can be repeated.
+//! Invariant: at most one file is ever created under the manifest's name. It is either a complete manifest or an abort
+//! marker, whichever is written first.
+//!
+//! A manifest contains the nonce of the reservation that it was written for, so a writer that lost the response to its
+//! write can recognise its own manifest. A deletion removes the manifest first, then the files, then the directory. An
+//! interrupted deletion therefore leaves nothing that looks like a snapshot, and can be repeated.
 
 use std::io::BufReader;
 

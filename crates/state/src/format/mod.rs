@@ -1,4 +1,4 @@
-//! What lies on disk, byte by byte: state files, their schemas, and the manifest that makes a snapshot of them.
+//! The on-disk format of snapshots: state files, their schemas, and the manifest.
 
 mod admit;
 pub(crate) mod block;

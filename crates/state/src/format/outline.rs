@@ -1,6 +1,7 @@
-//! A first look at a manifest, in constant memory: whether it is within bounds, what its envelope says, and the checksum of its content.
+//! A first pass over a manifest that uses constant memory. It checks the size limits, reads the envelope, and computes
+//! the checksum of the content.
 //!
-//! Invariant: nothing of a large manifest is kept before all of it has passed here.
+//! Invariant: no part of a large manifest is kept in memory until the whole manifest has passed this check.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,4 @@
-//! State files block by block: what a restore does not need, but whoever looks inside does.
+//! Reads a state file block by block, with the access that inspection needs beyond that of a restore.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Schemas of state tables: what an operator keeps, and what the files of a snapshot hold, so that the two can be compared
-//! before anything is restored. Columns are matched by their ids, as restoring does.
+//! Derives the schemas of state tables, both those that an operator keeps and those that a snapshot's files contain.
+//!
+//! The two can then be compared before any state is restored. Columns are matched by id, as in a restore.
 
 use std::collections::BTreeMap;
 

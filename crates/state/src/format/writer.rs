@@ -1,4 +1,4 @@
-//! Writing a state file: its blocks one after the other, with their places and checksums.
+//! Writes the blocks of a state file in sequence, and records their offsets and checksums.
 
 use std::io::{self, Write};
 use std::sync::Arc;

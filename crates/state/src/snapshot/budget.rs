@@ -1,7 +1,7 @@
-//! A directory in which every byte is drawn from a budget before it is written.
+//! A snapshot directory that charges every byte to a budget before writing it.
 //!
-//! Promise: what lies in the directory never exceeds what was drawn. A file that is deleted again gives nothing back: its
-//! bytes were granted, and are settled with the snapshot.
+//! Invariant: the size of the directory's contents never exceeds the bytes charged. Deleting a file does not refund its
+//! bytes, because they were granted and are accounted for when the snapshot ends.
 
 use std::io::{self, Write};
 use std::sync::Arc;

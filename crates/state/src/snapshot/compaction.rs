@@ -1,10 +1,12 @@
-//! Merges runs of a table into one, within the memory that is available.
+//! Merges runs of a table into one, within the available memory.
 //!
-//! A merge holds up to two blocks of every input file. If that is too much for all runs at once, neighboring runs are merged in
-//! groups, and then the results. For example, with memory for five runs, sixteen become 5 + 5 + 5 + 1, and these four become one.
+//! A merge holds up to two blocks of every input file. If that is too much for all runs at once, neighbouring runs are
+//! merged in groups, and then the results are merged. For example, with memory for five runs, sixteen runs are merged
+//! in groups of 5, 5, 5 and 1, and those four results are merged into one.
 //!
-//! Invariant: a merge never takes the memory whose lack would decline its checkpoint. It plans with half of the available memory, and
-//! fails as soon as the rest runs short. A failed merge leaves no file behind, and its inputs are untouched.
+//! Invariant: a merge never uses so much memory that its checkpoint would be declined. It plans with half of the
+//! available memory, and fails as soon as the other half runs low. A failed merge leaves no file behind and does not
+//! modify its inputs.
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;

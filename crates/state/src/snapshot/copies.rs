@@ -1,13 +1,15 @@
-//! Copies of checkpoints' files on the machine that has written them: a subtask that goes on there need not fetch its state from
-//! where snapshots lie.
+//! Local copies of checkpoint files on the machine that wrote them. A subtask that restarts on that machine does not
+//! have to fetch its state from snapshot storage.
 //!
-//! Nothing depends on a copy. One that cannot be written is not kept; one that is missing is read from the snapshot, and if any
-//! turns out to be damaged, everything is. What is kept are the files of the newest completed checkpoint of each job, as far as
-//! they were written here, and those of the checkpoint under way; all others are deleted, and everything at start.
+//! Correctness never depends on a copy. A copy that cannot be written is discarded, and a missing copy is read from the
+//! snapshot instead. If any copy turns out to be damaged, all files are read from the snapshot.
+//!
+//! The machine keeps the files that it wrote for the latest completed checkpoint of each job, and for the checkpoint in
+//! progress. All other copies are deleted, and all copies are deleted at startup.
 //!
 //! ```text
-//! ROOT/N/lock                      held by the process whose copies these are
-//! ROOT/N/JOB/CHECKPOINT/FILE       as in the directory of checkpoints
+//! ROOT/N/lock                      held by the process that owns these copies
+//! ROOT/N/JOB/CHECKPOINT/FILE       same layout as the checkpoint directory
 //! ROOT/N/JOB/shared/FILE
 //! ```
 

@@ -1,4 +1,5 @@
-//! Copies are read, passed over when they are damaged, and gone when nobody needs them.
+//! Tests that local copies are used for restores, ignored when they are damaged, and deleted when they are no longer
+//! needed.
 
 use arrow::array::AsArray;
 use arrow::datatypes::UInt64Type;

@@ -1,8 +1,8 @@
-//! Values of a frozen table's rows, column by column: read in the order in which they lie in memory, put in the places that the
-//! file has them in.
+//! Gathers the values of a frozen table's rows, one column at a time. Values are read in memory order and placed at
+//! their positions in the file.
 //!
-//! Numbers are copied. Of strings and binary values only the place in memory is taken: they are copied once, into the block that
-//! is written.
+//! Numbers are copied. For strings and binary values only the address is recorded, so their bytes are copied once, into
+//! the block that is being written.
 
 use std::sync::Arc;
 

@@ -1,10 +1,12 @@
-//! Up to where an operator has released the results of its keys.
+//! The horizon, which is the time up to which an operator has emitted the results of its keys.
 //!
-//! That is event time or, for windows of processing time, the clock. Subtasks may differ in it: each leaves an idle
-//! input out of event time from when it hears that it is idle, and each looks at the clock by itself. A restore at
-//! another parallelism brings keys of several subtasks together, and goes on from the least of their times. Keys that
-//! were further keep their own until the others have come to it: no result is released twice, and no row taken into one
-//! that was released.
+//! The horizon is in event time, or in processing time for processing-time windows. Subtasks can have different
+//! horizons, because each one excludes an idle input from its watermark only when it learns that the input is idle, and
+//! each one reads the clock independently.
+//!
+//! A restore at a different parallelism combines keys from several subtasks and resumes from the lowest of their
+//! horizons. Keys that were ahead keep their own horizon until the others catch up. No result is therefore emitted
+//! twice, and no row is added to a result that was already emitted.
 
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{OperatorSnapshot, Released};

@@ -1,11 +1,12 @@
-//! The merged view of one table of one operator in a snapshot: what the files of all subtasks amount to.
+//! The merged view of one table of one operator in a snapshot, across the files of all subtasks.
 //!
-//! Rows come in the order of their key hashes, a batch of about a block's size at a time. Of the files of one subtask, a later
-//! one replaces the rows of the same key and map key in earlier ones, and takes out those that it holds tombstones for; rows of
-//! segments that have gone since are left out. A tombstone of nothing but a hash takes out all earlier rows of that hash.
-//! Of each file only the blocks are read that overlap the key range, one at a time.
+//! Rows are returned in key-hash order, in batches of about one block. Among the files of one subtask, a later file
+//! replaces earlier rows that have the same key and map key, and removes the rows for which it has tombstones. A
+//! tombstone that has only a hash removes all earlier rows with that hash. Rows of segments that have since been
+//! dropped are skipped. The reader loads only the blocks that overlap the key range, one block per file at a time.
 //!
-//! Invariant: two subtasks never have rows of the same key, so that only files of one subtask replace one another.
+//! Invariant: two subtasks never have rows with the same key, so only files of the same subtask replace each other's
+//! rows.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};

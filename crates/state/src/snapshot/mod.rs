@@ -1,4 +1,4 @@
-//! From frozen tables to the files of a snapshot, and from those back to the state of operators, at any parallelism.
+//! Writes frozen tables to the files of a snapshot, and restores operator state from those files at any parallelism.
 
 pub(crate) mod budget;
 mod compaction;

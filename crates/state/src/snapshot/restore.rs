@@ -1,14 +1,15 @@
-//! State as read back from a snapshot, for any parallelism.
+//! Reads state back from a snapshot, at any parallelism.
 //!
-//! A subtask reads, from the files of all former subtasks, the blocks that overlap its key range, and of these the rows in
-//! it. Over the subtasks of any new parallelism this gives every row exactly once.
+//! A subtask reads the blocks that overlap its key range from the files of all previous subtasks, and keeps the rows
+//! that are in the range. At any new parallelism, every row is therefore restored by exactly one subtask.
 //!
-//! Rows come a batch at a time, so that whoever takes them in never has the state in memory twice: beside it lie no
-//! more than the blocks that are being merged, and the batches that are not taken in yet. They are counted as what
-//! snapshots hold, to which state never gives way: what fitted when the snapshot was taken can be restored.
+//! Rows are delivered one batch at a time, so the state is never in memory twice. The only additional memory is for the
+//! blocks that are being merged and the batches that the operator has not consumed yet. That memory is charged as
+//! snapshot memory, which never takes capacity from state. State that fitted into memory when the snapshot was taken
+//! can therefore be restored.
 //!
-//! All tables are read side by side, a stretch of hashes at a time. So keys are whole long before the state is, and can be worked
-//! on, or spilled.
+//! All tables are read together, one range of hashes at a time. Keys are therefore complete long before the whole state
+//! is, and can already be processed or spilled.
 
 use std::sync::Arc;
 

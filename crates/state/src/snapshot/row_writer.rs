@@ -1,8 +1,9 @@
-//! Writing the rows of a frozen table: sorted by their hashes, gathered column by column, encoded and written block by block.
+//! Writes the rows of a frozen table. Rows are sorted by key hash, gathered column by column, and then encoded and
+//! written block by block.
 //!
-//! Invariant: memory is taken once and used again, from one stretch of rows to the next and from one block to the next; what it
-//! takes is told before. A block is as large as a core's cache, so that what was gathered is there when it is encoded, summed up
-//! and written.
+//! Invariant: buffers are allocated once and reused for every range of rows and every block, and their size is reported
+//! before they are allocated. A block is about the size of a core's cache, so the gathered values are still cached when
+//! they are encoded, checksummed and written.
 
 use std::ops::Range;
 

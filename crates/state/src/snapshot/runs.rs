@@ -1,25 +1,28 @@
-//! Incremental checkpoints: every table is a sequence of immutable runs, of which a checkpoint adds one that holds what has
-//! changed since the checkpoint before, rows and tombstones.
+//! Incremental checkpoints. Each table is a sequence of immutable runs, and a checkpoint adds one run with the rows and
+//! tombstones that changed since the previous checkpoint.
 //!
-//! Two rules bound what that costs. Both are decided and carried out by whoever writes the files, never by the operator.
+//! Two rules bound the cost. The snapshot writer decides and applies both; the operator is never involved.
 //!
-//! - **Space.** A run that would bring the rows of a table's runs, tombstones included, to twice those of the table is not
-//!   written; the table is written whole instead, out of memory, as a first run. So the runs of a table have less than twice
-//!   its rows. Since the runs had no more rows than the table when it was last written whole, at least as many rows as are
-//!   written now have changed or gone meanwhile: writing whole costs at most one more write per change.
-//! - **Number.** Runs are tiered, as in log-structured merge trees (O'Neil et al., "The Log-Structured Merge-Tree", 1996;
-//!   Luo and Carey, "LSM-based Storage Techniques: A Survey", 2020, section 2.2): a new run is of level 0, and as soon as a
-//!   level has [`FAN_OUT`] of them, all younger ones and these become one run of the next level. Levels never rise from an
-//!   older run to a younger one, so after `n` checkpoints since the table was written whole there are at most `FAN_OUT · (1 +
-//!   log n)` runs beside the first, to the base of `FAN_OUT`, and merging has written a change at most `log n` times again.
-//!   Merges read the runs of completed checkpoints block by block, and leave the first run alone: it is only written whole.
+//! - **Space.** If a new run would bring the total rows of a table's runs, including tombstones, to twice the rows of
+//!   the table, that run is not written. The table is written in full from memory instead, as a new first run. The runs
+//!   of a table therefore have fewer than twice its rows. After the previous full write, the runs had no more rows than
+//!   the table, so at least as many rows have been changed or deleted since then as are written now. Full writes
+//!   therefore cost at most one additional write per change.
+//! - **Number.** Runs are tiered, as in log-structured merge trees (O'Neil et al., "The Log-Structured Merge-Tree",
+//!   1996; Luo and Carey, "LSM-based Storage Techniques: A Survey", 2020, section 2.2). A new run has level 0. When a
+//!   level has [`FAN_OUT`] runs, they and all newer runs are merged into one run of the next level. A newer run never
+//!   has a higher level than an older one. So `n` checkpoints after a full write, there are at most
+//!   `FAN_OUT · (1 + log n)` runs besides the first, where the logarithm has base `FAN_OUT`, and merges have rewritten
+//!   a change at most `log n` times. Merges read the runs of completed checkpoints block by block. They never include
+//!   the first run, which only a full write replaces.
 //!
-//! So a change is written at most `2 + log n` times, that is four times for up to 256 checkpoints that change as much as the
-//! table holds. What a checkpoint does not need any more stays on storage until those that do are retired.
+//! In total, a change is written at most `2 + log n` times. That is four times if up to 256 checkpoints together change
+//! as many rows as the table has. A file that a checkpoint no longer needs stays in storage until the checkpoints that
+//! need it are retired.
 //!
-//! A failed merge does not fail its checkpoint. If memory or disk space was short, the runs stay as they are and the next checkpoint
-//! tries again. Once [`UNMERGED_MAX`] runs of level 0 have piled up, and after any other error, which suggests that a run cannot be
-//! read, the table is written whole.
+//! A failed merge does not fail its checkpoint. If memory or disk space was insufficient, the runs stay unchanged and
+//! the next checkpoint tries again. The table is written in full once [`UNMERGED_MAX`] runs of level 0 have
+//! accumulated, and after any other error, because such an error suggests that a run is unreadable.
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,16 @@
-//! Rows of a table in the order of their hashes, part by part, in memory that is bounded by a part of the table.
+//! Sorts the rows of a table by key hash, one part at a time, using memory for only a fraction of the table.
 //!
-//! Rows are listed in the order in which they lie in memory, and hashes have nothing to do with that. A first listing tells
-//! how hashes are distributed; then the range of hashes is cut into stretches, and for each the rows are listed again, of
-//! which those in the stretch are kept, dealt out to parts of about a block each (a radix sort's first pass; Knuth, "The Art
-//! of Computer Programming", volume 3, section 5.2.5). A part fits into a core's cache, where it is put in order.
+//! A scan lists rows in memory order, which is unrelated to their hashes. A first scan measures the distribution of the
+//! hashes, and the hash space is then divided into ranges, called stretches. The table is scanned again for each
+//! stretch. The rows in the stretch are distributed into parts of about one block each, as in the first pass of a radix
+//! sort (Knuth, "The Art of Computer Programming", volume 3, section 5.2.5). Each part fits into a core's cache, where
+//! it is sorted.
 //!
-//! The values of a stretch are read in the order in which they lie in memory too, and dealt out in the same way: reading those of
-//! one part after the other would wait for memory once for nearly every value.
+//! The values of a stretch are also read in memory order and distributed in the same way. Reading them one part at a
+//! time would cause a cache miss for nearly every value.
 //!
-//! Listing again is cheap beside all else, as it reads hashes one after the other; keeping all rows at once would take as much
-//! memory as a small table itself.
+//! The repeated scans are comparatively cheap, because they read hashes sequentially. Listing all rows at once would
+//! need as much memory as a small table itself.
 
 use weir_types::Result;
 

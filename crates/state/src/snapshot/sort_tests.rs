@@ -1,4 +1,4 @@
-//! Tests of sorting: every row once, in order, whatever the hashes are like.
+//! Tests that sorting returns every row once and in order, for any distribution of hashes.
 
 use proptest::prelude::*;
 

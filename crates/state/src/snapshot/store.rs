@@ -1,13 +1,16 @@
-//! Where snapshots lie: a directory that is written to by conditional creates only.
+//! Snapshot storage, which is a directory that is written only with conditional creates.
 //!
-//! Promises: a file appears under its name at most once, whoever races for it; what [`NewFile::finish`],
-//! [`SnapshotStore::publish`] and [`SnapshotStore::sync`] return from is on disk, directory entries included. A local
-//! directory is one implementation; object stores with conditional create can be others, those without are refused.
-//! Calls block: they belong on a files thread.
+//! Invariants: a file is created under its name at most once, even if several writers race for it. When
+//! [`NewFile::finish`], [`SnapshotStore::publish`] or [`SnapshotStore::sync`] returns, the data is on disk, including
+//! the directory entries.
 //!
-//! Names are plain, or `../shared/` and a plain name: files that several snapshots refer to lie in a directory beside
-//! theirs. It is made when a file in it is, and is no part of any one snapshot: neither listed nor deleted with it. Whoever
-//! deletes the last file in it may delete it as well.
+//! A local directory is one implementation. An object store with conditional create could be another, and one without
+//! it is rejected. All calls block, so they must run on a file I/O thread.
+//!
+//! A file name is either plain, or `../shared/` followed by a plain name. Files that several snapshots refer to are
+//! stored in this shared directory next to the snapshots' own directories. The shared directory is created with its
+//! first file. It belongs to no single snapshot, so it is neither listed nor deleted with one. A caller that deletes
+//! its last file may also delete the directory.
 
 mod directory;
 

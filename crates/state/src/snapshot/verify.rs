@@ -1,4 +1,4 @@
-//! Verification: every byte of a snapshot against its manifest, with everything that is wrong in one report.
+//! Verifies every byte of a snapshot against its manifest, and lists all damage in one report.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
 //! The disk that state is spilled to.
 //!
-//! Invariants: every byte is counted before it is written, and given back with its file. Files have no names, so the kernel frees
-//! them with the last handle, however the process ends, and no other process can open them.
+//! Invariants: every byte is counted before it is written, and is released when its file is dropped. Files have no
+//! names, so no other process can open them, and the kernel frees each one with its last handle however the process
+//! ends.
 
 use std::fs::File;
 use std::io::{self, Write};

@@ -1,7 +1,9 @@
-//! From what an operator has given up to the entries of a run: the rows of all its tables, together by hash.
+//! Converts the evicted state of an operator into the entries of a run, in which the rows of all its tables are grouped
+//! by key hash.
 //!
-//! Memory is short when this runs. So hashes are cut into stretches, and the rows of one stretch at a time are put in order.
-//! A key with many rows becomes several entries, so that writing, merging and reading it take little memory.
+//! This code runs when memory is low. It therefore divides the hash space into ranges and sorts the rows of one range
+//! at a time. A key with many rows is split into several entries, so that writing, merging and reading it need little
+//! memory.
 
 use std::iter::Peekable;
 use std::ops::Range;

@@ -1,7 +1,9 @@
-//! Which hashes a run may have: a Bloom filter that has all bits of a hash in one word, so that asking reads memory once (Putze,
-//! Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom Filters", 2007).
+//! A Bloom filter over the key hashes of a run.
 //!
-//! Words are in the order of their hashes, so two neighbours can become one: a filter gives up memory without being made anew.
+//! All bits of a hash are in one word, so a lookup needs one memory access (Putze, Sanders and Singler, "Cache-, Hash-
+//! and Space-Efficient Bloom Filters", 2007).
+//!
+//! Words are in hash order, so adjacent words can be combined. A filter can therefore shrink without being rebuilt.
 
 use weir_types::key_range::KeyRange;
 

@@ -1,7 +1,8 @@
-//! Spilled tables as of a barrier, and the files that a snapshot has of them.
+//! Spilled tables as of a barrier, and the code that writes them to snapshot files.
 //!
-//! They are the same files as those of tables in memory. What has changed is told by whole keys: the rows of every key that was given
-//! up since the checkpoint before, and tombstones of nothing but a hash for those whose older rows they replace.
+//! The files have the same format as those of in-memory tables. Changes are tracked per key. An incremental checkpoint
+//! has all rows of every key that was evicted since the previous checkpoint, and a hash-only tombstone for each key
+//! whose older rows they replace.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What several runs come to together, and making one of them.
+//! Reads several runs as one merged sequence, and compacts them into a single run.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

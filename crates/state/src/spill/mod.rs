@@ -1,10 +1,12 @@
-//! State that memory has no room for, on the machine's own disk.
+//! Stores the state that does not fit into memory on the machine's local disk.
 //!
-//! An operator that is short of memory gives up all that it holds. That becomes a run: a file of entries sorted by key hash, each
-//! with the rows that the keys of one hash have in all tables. A key comes back whole when it is needed, and goes into a later run
-//! as whatever it has become. Runs are merged as in a log-structured merge tree (O'Neil et al., 1996).
+//! When memory is low, an operator evicts all of its state. That state becomes a run, which is a file of entries sorted
+//! by key hash. Each entry holds the rows of all tables for the keys with one hash. A key is loaded in full when it is
+//! needed, and its updated state is written to a later run. Runs are merged as in a log-structured merge tree (O'Neil
+//! et al., 1996).
 //!
-//! Nothing here outlives the process, or is ever synced: snapshots are what is durable, and they are written from the runs.
+//! Runs are never synced and do not outlive the process. Durability comes from snapshots, which are written from the
+//! runs.
 
 mod disk;
 mod eviction;

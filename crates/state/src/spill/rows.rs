@@ -1,11 +1,12 @@
-//! The rows of an entry as bytes, and back as columns.
+//! Encodes the rows of a run entry as bytes, and decodes them into columns.
 //!
 //! ```text
-//! rows    any number of times: the number of a table, how many rows, the rows
-//! row     a bit for each column, set for a null; then the other values
+//! rows    repeated: table number, row count, the rows
+//! row     one bit per column, set for null; then the non-null values
 //! ```
 //!
-//! Words are varints, floating point as its bits; a decimal is two of them; bytes have their number before them.
+//! A 64-bit word is a varint, and a floating-point number is stored by its bits. A decimal is two words. A byte string
+//! is prefixed with its length.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,12 +1,13 @@
-//! A run: entries in the order of their hashes, in blocks that are small enough to be read for one key; behind them its timers.
+//! The file format of a spilled run: entries in key-hash order, followed by the run's timers. Blocks are small enough
+//! to be read for a single key.
 //!
 //! ```text
 //! block   length: 4 bytes, CRC-32C: 4 bytes, entries or timers
 //! entry   hash: 8 bytes, stamp · 4 + replaces · 2 + has a timer, [timer], length, rows
 //! ```
 //!
-//! Invariants: entries of one hash stand together, the newest first, and those of one eviction in the order of their
-//! rows; nothing of a block is believed before its checksum is.
+//! Invariants: entries with the same hash are adjacent, with the newest first, and the entries of one eviction are in
+//! row order. No data in a block is used before its checksum has been verified.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! What an operator has on disk of some of its tables, and which of that it has got back.
+//! The spilled part of some of an operator's tables, and the set of keys that have been loaded back into memory.
 //!
-//! Invariant: of a hash that is resident, the operator has everything, and what runs have of it does not count. Of any other it has
-//! nothing, but for rows that are only [added](Layout::appends) to those of the runs, and for the last rows of a key that was
-//! [split](SpilledTables::split_key) during a restore.
+//! Invariant: if a hash is resident, the operator has its complete state, and its entries in the runs are obsolete. For
+//! any other hash, the operator has no rows, with two exceptions: rows that are only [appended](Layout::appends) to
+//! those in the runs, and the last rows of a key that was [split](SpilledTables::split_key) during a restore.
 
 mod load;
 

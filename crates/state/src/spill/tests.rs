@@ -1,4 +1,4 @@
-//! Spilled tables against a map, with merges and checkpoints in between; and what a disk can do wrong.
+//! Compares spilled tables with an in-memory map across merges and checkpoints, and tests disk failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

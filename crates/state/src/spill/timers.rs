@@ -1,7 +1,7 @@
-//! When keys of a run have to be looked at again, the earliest first: so time finds its keys without a search.
+//! The timers of the keys in a run, sorted by due time, so that due keys are found without scanning the run.
 //!
-//! A timer may be of an entry that a newer one has replaced. The entry itself says whether its time has come. A merge drops
-//! such timers ([`LiveTimers`]).
+//! A timer may belong to an entry that a newer entry has replaced, so the entry itself determines whether the key is
+//! due. A merge drops such obsolete timers ([`LiveTimers`]).
 
 use std::ops::Range;
 use std::sync::Arc;

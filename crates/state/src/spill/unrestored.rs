@@ -1,7 +1,7 @@
 //! The keys that a lazy restore has not reached when a barrier arrives.
 //!
-//! No row has changed them, so the new snapshot copies them from the one that is being restored. They get a file of their own for
-//! each table, beside the files of the operator's other keys.
+//! No row has changed these keys, so the new snapshot copies them from the snapshot that is being restored. They are
+//! written to a separate file for each table, next to the files with the operator's other keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

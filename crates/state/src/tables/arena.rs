@@ -1,8 +1,9 @@
-//! Strings and binary values by slot: bytes in append-only chunks, slots that point into them.
+//! Stores strings and binary values by slot. The bytes are in append-only chunks, and each slot points into a chunk.
 //!
-//! Invariant: bytes that a snapshot may read never change, so that it shares chunks whatever the operator does next. Space of
-//! removed values is reclaimed by moving what is left out of the chunks that are emptiest, so that at most a fifth is dead, or a
-//! byte for each slot.
+//! Invariant: bytes that a snapshot may read never change, so a snapshot can share chunks with the running operator.
+//!
+//! The space of removed values is reclaimed by moving the remaining values out of the emptiest chunks. Dead space is
+//! thereby limited to one fifth of the total, or to one byte per slot.
 
 use std::sync::Arc;
 

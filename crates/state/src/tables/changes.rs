@@ -1,8 +1,8 @@
-//! Which rows have changed, a bit per slot: what an incremental checkpoint has to write.
+//! Tracks which rows have changed, with one bit per slot. An incremental checkpoint writes these rows.
 //!
-//! Invariant: what was handed out at a freeze is handed out again at the next one, unless that is told that the snapshot in
-//! between has completed. So nothing is lost to a snapshot that was aborted, nor to a savepoint, on which no checkpoint
-//! builds.
+//! Invariant: the changes reported at one freeze are reported again at the next, unless the caller states that the
+//! snapshot in between has completed. No change is therefore lost to an aborted snapshot, or to a savepoint, which is
+//! never the base of a checkpoint.
 
 use std::mem;
 use std::sync::Arc;

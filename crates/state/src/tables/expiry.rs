@@ -1,8 +1,8 @@
-//! State that has not been written for its time to live is forgotten.
+//! State TTL, which expires rows that have not been written within their time to live.
 //!
-//! Time is cut into slices, an eighth of the time to live each, and every row remembers the slice in which it was written last.
-//! So a row goes between one time to live and nine eighths of it after its last write, and finding those that go reads a number
-//! per row, once per slice at most. There are no timers of rows. The clock is an argument.
+//! Time is divided into slices of one eighth of the TTL, and each row records the slice of its last write. A row
+//! therefore expires between one TTL and 9/8 of the TTL after its last write. There are no per-row timers: finding the
+//! expired rows reads one number per row, at most once per slice. The caller passes in the current time.
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use weir_types::{Error, Result};

@@ -1,7 +1,8 @@
-//! State tables as of a barrier: what the synchronous part of a snapshot hands to the asynchronous part.
+//! State tables as of a barrier, which the synchronous part of a snapshot passes to the asynchronous part.
 //!
-//! A table may consist of many segments (a window operator keeps one per slice of time) that share pages with the running
-//! operator. Rows are listed in the order in which they lie in memory, and gathered column by column ([`crate::snapshot::gather`]).
+//! A table can consist of many segments; for example, a window operator has one per time slice. The segments share
+//! pages with the running operator. Rows are listed in memory order and gathered column by column
+//! ([`crate::snapshot::gather`]).
 
 use std::fmt;
 use std::sync::Arc;

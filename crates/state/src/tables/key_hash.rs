@@ -1,7 +1,8 @@
-//! The hash that places keys: XXH3-64 with seed 0 over an encoding of the key, as `docs/internals/state-format.md` specifies it.
+//! The key hash, which assigns keys to subtasks. It is XXH3-64 with seed 0 over an encoding of the key, as
+//! `docs/internals/state-format.md` specifies.
 //!
-//! Invariant: equal keys hash equally on every CPU and in every version, whatever layout their arrays have. Exchanges,
-//! state files and key ranges all depend on it; the test vectors pin it.
+//! Invariant: equal keys have equal hashes on every CPU and in every release, regardless of the layout of their arrays.
+//! Exchanges, state files and key ranges all depend on this, and test vectors pin it.
 
 use arrow::array::ArrayRef;
 use weir_types::Result;

@@ -1,9 +1,11 @@
-//! What snapshots hold in memory beside the state that they are of: pages that the operator has changed or freed since, lists of
-//! rows that are being sorted, blocks that are being written, or read to restore it.
+//! Accounts for the memory that snapshots hold in addition to the operator's state.
 //!
-//! Invariant: what is held is counted, page by page and buffer by buffer, and given back when it is freed, by whoever frees
-//! it last. Counting never fails, since an operator that writes to its state cannot wait; whoever writes the snapshot asks
-//! between blocks whether all fits, and gives the snapshot up if it does not.
+//! That memory consists of pages that the operator has changed or freed since the barrier, lists of rows that are being
+//! sorted, and blocks that are being written or are being read for a restore.
+//!
+//! Invariant: every page and buffer is counted while it is held, and is released from the count by its last owner.
+//! Counting never fails, because an operator cannot wait when it writes to its state. Instead, the snapshot writer
+//! checks between blocks whether the total fits, and aborts the snapshot if it does not.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The state of a running operator: tables in memory whose pages are shared with the snapshots that are being written.
+//! The state of a running operator: in-memory tables whose pages are shared with the snapshots that are being written.
 
 mod arena;
 pub(crate) mod changes;

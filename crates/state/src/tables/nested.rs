@@ -1,8 +1,8 @@
-//! ROW, ARRAY and MAP as bytes: a nested value lies in one piece of memory, as a text does.
+//! Encodes `ROW`, `ARRAY` and `MAP` values as bytes, so that a nested value is contiguous in memory, like a string.
 //!
-//! Invariant: equal values have equal bytes, whatever layout their arrays have. The entries of a map are in the order of their
-//! keys, a floating-point zero has no sign, and every NaN is the same one. `docs/internals/state-format.md` specifies the bytes, as
-//! hashes of keys depend on them.
+//! Invariant: equal values have equal bytes, regardless of the layout of their arrays. Map entries are sorted by key,
+//! floating-point zero has no sign, and all NaNs have the same encoding. Key hashes depend on these bytes, so
+//! `docs/internals/state-format.md` specifies them.
 
 use std::ops::Range;
 use std::sync::Arc;

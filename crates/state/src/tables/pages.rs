@@ -1,11 +1,11 @@
-//! Values by slot, in copy-on-write pages.
+//! Stores values by slot in copy-on-write pages.
 //!
-//! A snapshot shares pages with the running operator; a page is copied when the operator first writes to it while the
-//! snapshot still holds it. Whether a page is shared is told by a flag of the operator's own, not by asking the reference
-//! count, so that a write costs no atomic operation.
+//! A snapshot shares pages with the running operator. A page is copied when the operator first writes to it while the
+//! snapshot still holds it. The operator tracks shared pages with its own flag instead of reading the reference count,
+//! so a write needs no atomic operation.
 //!
-//! Invariant: a page that snapshots alone still hold, because the operator has copied or dropped it, is counted as theirs
-//! until the last of them lets go.
+//! Invariant: once the operator has copied or dropped a page that snapshots still hold, the page is charged to snapshot
+//! memory until the last of them releases it.
 
 use std::mem;
 use std::sync::Arc;

@@ -1,7 +1,9 @@
-//! Keys that were removed from a table since a checkpoint that has completed: the tombstones of the next one.
+//! Tracks the keys that were removed from a table since the last completed checkpoint. They become the tombstones of
+//! the next checkpoint.
 //!
-//! Invariant: either every such key is here, or it is known that some are not; then the table is written whole. So what is
-//! kept is bounded by the table itself: with more tombstones than rows, writing the rows is the cheaper way.
+//! Invariant: either the set has every removed key, or it is marked as incomplete and the table is written in full. The
+//! size of the set is therefore bounded by that of the table: with more tombstones than rows, it is cheaper to write
+//! the rows.
 
 use std::mem;
 use std::sync::Arc;

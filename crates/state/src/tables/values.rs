@@ -1,7 +1,8 @@
-//! Arrow arrays in the few physical forms that state is kept in, and back.
+//! Converts Arrow arrays to and from the few physical representations in which state is stored.
 //!
-//! Invariant: converting back to the type that an array came from gives an equal array, except that keys and nested values lose
-//! the sign of a floating-point zero and the payload of a NaN (see [`Values::for_key`]), and maps the order of their entries.
+//! Invariant: converting an array back to its original type gives an equal array, with two exceptions. Keys and nested
+//! values lose the sign of a floating-point zero and the payload of a NaN (see [`Values::for_key`]), and maps lose the
+//! order of their entries.
 
 use std::sync::Arc;
 

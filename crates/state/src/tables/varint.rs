@@ -1,6 +1,6 @@
-//! Numbers in as few bytes as hold them (<https://protobuf.dev/programming-guides/encoding/#varints>).
+//! Variable-length integers (<https://protobuf.dev/programming-guides/encoding/#varints>).
 //!
-//! Nested keys are hashed and stored in this form: it never changes.
+//! Nested keys are hashed and stored in this encoding, so it must never change.
 
 /// Appends a number, seven bits to a byte.
 #[inline]

@@ -1,6 +1,7 @@
-//! Directories that hold snapshots, or may be a snapshot's: what the JobManager looks for around the files of one. Calls block.
+//! Operations that the JobManager performs on directories that contain snapshots or may be snapshots. All calls block.
 //!
-//! Invariant: a symbolic link is nobody's directory. What it leads to belongs to whoever has made it.
+//! Invariant: a symbolic link is never treated as a directory, because its target belongs to the user who created the
+//! link.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,6 +1,6 @@
-//! Bringing keys back: those of a batch, those whose time has come, or all.
+//! Loads spilled keys back into memory: the keys of a batch, the keys whose timers are due, or all keys.
 //!
-//! A key that exceeds [`Limits::load`] comes in steps of that size, so it is never in memory twice.
+//! A key that exceeds [`Limits::load`] is loaded in steps of that size, so it is never in memory twice.
 
 use std::ops::Range;
 

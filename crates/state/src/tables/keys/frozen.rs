@@ -1,4 +1,4 @@
-//! The keys of a state table as a snapshot has them: pages and bits that are shared with the running operator.
+//! The keys of a state table as of a barrier. Their pages and bitmaps are shared with the running operator.
 
 use std::sync::Arc;
 

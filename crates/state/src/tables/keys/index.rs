@@ -1,10 +1,11 @@
-//! The hash index of a state table: open addressing over words that hold 32 bits of a key's hash beside its slot.
+//! The hash index of a state table. It uses open addressing, and each word holds 32 bits of a key's hash and the key's
+//! slot.
 //!
-//! A word nearly always tells by itself whether its key can be the one that is looked for, and where it belongs, so that
-//! growing and removing read nothing but words, one after the other. Whoever looks up a batch reads the first words of many
-//! keys before any of the keys themselves ([`Index::first_words`]): none of these reads waits for another.
+//! The word alone determines its home position and nearly always rules out a wrong key, so growing the index and
+//! removing a key read only words, sequentially. A batch lookup reads the first words of many keys before it reads any
+//! of the keys themselves ([`Index::first_words`]), so that these memory accesses do not wait for each other.
 //!
-//! Invariant: there is an empty word, and none between the place where a key belongs and the place where it is.
+//! Invariant: at least one word is empty, and no empty word is between a key's home position and its actual position.
 
 use weir_types::{Code, Error, Result};
 

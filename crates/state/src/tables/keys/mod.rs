@@ -1,7 +1,7 @@
-//! The keys of a state table, by slot: a hash index over columns in copy-on-write pages.
+//! The keys of a state table, stored by slot: a hash index over columns in copy-on-write pages.
 //!
-//! Accumulators are kept beside it in [`Pages`] of their own, addressed by the same slots. Work is done per batch:
-//! [`KeyTable::lookup_or_insert`] turns rows into slots, typed loops over the slots do the rest.
+//! Accumulators are stored in separate [`Pages`] and are addressed by the same slots. Work is done per batch:
+//! [`KeyTable::lookup_or_insert`] maps rows to slots, and typed loops then process the slots.
 
 mod column;
 mod frozen;

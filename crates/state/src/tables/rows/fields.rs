@@ -1,4 +1,4 @@
-//! The columns of a table of rows: what an operator writes, and what a restore expects of it.
+//! The columns of a row table, as an operator writes them and as a restore expects them.
 
 use std::collections::HashSet;
 

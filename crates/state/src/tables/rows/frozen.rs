@@ -1,4 +1,4 @@
-//! Packed rows as a snapshot has them, and the columns that are read out of them.
+//! Packed rows as of a barrier, and the code that reads columns from them.
 
 use std::sync::Arc;
 

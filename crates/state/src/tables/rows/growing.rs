@@ -1,6 +1,6 @@
-//! Rows that stay: all that is kept beside one is where it begins.
+//! Append-only storage for rows that are never removed. The only overhead per row is its start offset.
 //!
-//! They lie in chunks in the order of their slots, and say themselves where they end. Bytes that a snapshot may read never
+//! Rows are stored in chunks in slot order, and each row encodes its own length. Bytes that a snapshot may read never
 //! change.
 
 use std::sync::Arc;

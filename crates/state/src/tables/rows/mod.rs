@@ -1,6 +1,6 @@
-//! Whole rows by slot, each in one piece of memory: for state that is read and replaced row by row.
+//! Stores whole rows by slot, each contiguous in memory. This suits state that is read and replaced one row at a time.
 //!
-//! Snapshots take rows apart again, column by column.
+//! Snapshots convert the rows back into columns.
 
 mod fields;
 mod frozen;

@@ -1,11 +1,15 @@
-//! The form in which a whole row lies in memory: as short as it can be while every column is found at once.
+//! The in-memory encoding of a whole row, which is as compact as possible while allowing direct access to every column.
 //!
-//! A row consists of numbers and strings. It begins with the width of each number in bytes, four bits each; the numbers follow,
-//! in as few bytes as hold them, and then the strings. A word is one number, zigzag encoded
-//! (<https://protobuf.dev/programming-guides/encoding/#signed-ints>); a decimal is two, the lower half first; of a string the
-//! number tells where it ends, and those numbers come last. A null is a number of no width, so that zero takes a byte.
+//! A row consists of numbers and strings. It begins with the byte width of each number, in four bits each. The numbers
+//! follow, each in as few bytes as it needs, and then the strings.
 //!
-//! Instants are large and close to each other: where the first row of a table has a large word, all rows have their distance from it.
+//! - A 64-bit word is one number, zigzag encoded (<https://protobuf.dev/programming-guides/encoding/#signed-ints>).
+//! - A decimal is two numbers, with the lower half first.
+//! - A string has one number, which is its end offset. These numbers come last.
+//! - A null is a number of width zero, so the value zero takes one byte.
+//!
+//! Timestamps are large but close to each other. If a word is large in the first row of a table, all rows therefore
+//! store their difference from that value.
 
 use weir_types::copy::append;
 

@@ -1,7 +1,7 @@
-//! Rows that belong to the keys of a [`KeyTable`], any number to each.
+//! Stores any number of rows for each key of a [`KeyTable`].
 //!
-//! A row has a number that tells it from the others of its key, and is greater than those of all rows before it. In
-//! snapshots the key and the number name a row.
+//! Each row has a sequence number that distinguishes it from the other rows of its key and is greater than the numbers
+//! of all earlier rows. In snapshots, the key and the sequence number identify a row.
 
 use std::mem;
 use std::sync::Arc;
