@@ -1,7 +1,8 @@
-//! What changed from one snapshot to another.
+//! Computes the differences between two snapshots.
 //!
-//! Tables are merged by key hash; rows are matched by key and map key. Memory: a block of each file, and 48 bytes per row of
-//! the key that has the most. Rows are compared by 128-bit and 64-bit hashes of what they hold.
+//! Tables are merged by key hash, and rows are matched by key and map key. Rows are compared by 128-bit and 64-bit
+//! hashes of their contents. The comparison needs memory for one block of each file, plus 48 bytes for each row of the
+//! largest key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Rows as CSV, JSON or Parquet.
+//! Exports rows as CSV, JSON or Parquet.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, BufWriter, Write};

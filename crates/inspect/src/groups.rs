@@ -1,4 +1,4 @@
-//! Rows of a table by their key hashes: all of one hash, then all of the next.
+//! Iterates over the rows of a table in groups that have the same key hash.
 
 use std::ops::Range;
 

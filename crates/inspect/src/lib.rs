@@ -1,8 +1,8 @@
-//! Looking inside snapshots: the files alone suffice, no job and no cluster needs to run.
+//! Inspects snapshots. It needs only their files, not a running job or cluster.
 //!
-//! Everything streams: at any time a table that is read has one block of each of its files in memory, queries spill to disk
-//! beyond their budget. What the files say is checked before it is believed; damage ends a command with an error that names
-//! file and offset.
+//! All reads are streaming. Reading a table keeps one block of each of its files in memory, and a query spills to disk
+//! when it exceeds its memory budget. File contents are validated before they are used. Damage ends a command with an
+//! error that names the file and the offset.
 
 pub mod diff;
 pub mod export;

@@ -1,8 +1,9 @@
-//! What a table is called in a query, and what was meant by a name that is none.
+//! Resolves table names in queries, and suggests alternatives for unknown names.
 //!
-//! A state table is `operator.table`: the operator by its uid, by `op_` and its uid, or by as much of the uid as no other
-//! operator begins with. Alone, `table` means the one table of that name. What the manifest says is in the schema
-//! `snapshot`. With several snapshots, the first is meant unless another's name stands in front.
+//! A state table is named `operator.table`. The operator is given by its uid, by `op_` followed by its uid, or by a
+//! unique prefix of its uid. An unqualified `table` refers to the only table with that name. The contents of the
+//! manifest are in the schema `snapshot`. If a query covers several snapshots, a name refers to the first one unless it
+//! is prefixed with the name of another.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! SQL over the tables of snapshots, by DataFusion on the files alone.
+//! Runs SQL queries on the tables of snapshots, using DataFusion directly on the files.
 //!
-//! A query names its tables as [`crate::names`] says, and reads only the columns it needs, block by block. Sorts, joins and
-//! aggregates have a budget and go to temporary files beyond it. Identifiers keep their case, as in Flink.
+//! A query names its tables as [`crate::names`] describes, and reads only the columns that it needs, block by block.
+//! Sorts, joins and aggregations spill to temporary files when they exceed the memory budget. Identifiers are
+//! case-sensitive, as in Flink.
 
 use std::fmt;
 use std::sync::Arc;

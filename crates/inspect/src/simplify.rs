@@ -1,5 +1,5 @@
-//! Expressions of queries are made simpler by the rules that scripts have, not by DataFusion's: some of those hold for filters only,
-//! where NULL is as good as FALSE.
+//! Simplifies query expressions with the same rules as job scripts, instead of DataFusion's rules. Some of DataFusion's
+//! rules are valid only in filters, where `NULL` is equivalent to `FALSE`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A snapshot as found in a directory.
+//! Opens a snapshot from its directory.
 
 use std::collections::BTreeMap;
 use std::fmt;

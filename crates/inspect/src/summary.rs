@@ -1,6 +1,6 @@
-//! What is in a snapshot, at a glance: operators, tables, rows, bytes, skew, watermarks, source positions.
+//! Summarises a snapshot: its operators, tables, rows, bytes, key skew, watermarks and source positions.
 //!
-//! Skew is exact: the key hashes of all rows are read. Memory: a block of hashes per file.
+//! Skew is exact, because the key hashes of all rows are read. This needs memory for one block of hashes per file.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -1,4 +1,4 @@
-//! What a manifest says, as tables: the schema `snapshot`.
+//! Presents the contents of a manifest as the tables of the schema `snapshot`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

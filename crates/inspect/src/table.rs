@@ -1,8 +1,8 @@
-//! One state table of one operator, over the files of all subtasks: rows as a restore would find them, whatever runs they
-//! lie in.
+//! One state table of one operator, across the files of all subtasks. It has the rows that a restore would read,
+//! whichever runs contain them.
 //!
-//! Columns are those of the files; behind a column of instants that start a stretch of time follows one with their ends,
-//! which is computed.
+//! The columns are those of the files. In addition, a column that holds the start of a time interval is followed by a
+//! computed column with the interval's end.
 
 use std::fmt;
 use std::sync::Arc;

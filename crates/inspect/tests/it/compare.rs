@@ -1,4 +1,4 @@
-//! Summaries and differences against naive computations.
+//! Compares summaries and diffs with naive computations.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Damaged and hostile snapshots: typed errors, whatever is asked of them.
+//! Tests that every operation on a damaged or malicious snapshot returns a typed error.
 
 use std::fs;
 use std::path::Path;

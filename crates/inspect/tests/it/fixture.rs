@@ -1,4 +1,4 @@
-//! Snapshots of a window aggregate over sensors: how many readings, and their total.
+//! Test snapshots of a window aggregate that holds the count and the sum of the readings of each sensor.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The crate's public interface, over small snapshots that are written with `weir-state`.
+//! Tests of the crate's public interface, using small snapshots that are written with `weir-state`.
 
 #[cfg(test)]
 mod compare;

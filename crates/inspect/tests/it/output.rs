@@ -1,4 +1,4 @@
-//! Exported files hold exactly the table.
+//! Tests that an exported file contains exactly the rows of its table.
 
 use std::fs::{self, File};
 

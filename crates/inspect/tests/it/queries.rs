@@ -1,4 +1,4 @@
-//! SQL over snapshots.
+//! Tests of SQL queries on snapshots.
 
 use arrow::array::RecordBatch;
 use arrow::util::display::{ArrayFormatter, FormatOptions};
