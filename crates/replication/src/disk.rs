@@ -1,11 +1,12 @@
-//! A member's directory: one log file, at most one snapshot that it starts from, and a lock.
+//! A member's data directory, which contains one log file, at most one snapshot that the log starts from, and a lock.
 //!
-//! Files are replaced by writing a new one beside, syncing it, renaming it, and syncing the directory; only then is the
-//! old one deleted. After a crash at any point, the log file with the highest number is whole, and names its snapshot.
+//! A file is replaced by writing a new file next to it, syncing it, renaming it, and syncing the directory. Only then
+//! is the old file deleted. After a crash at any point, the log file with the highest number is complete and names its
+//! snapshot.
 //!
-//! What an opened log says is on the disk, whatever became of the process that wrote it. Being able to read it proves
-//! nothing: after a failed sync Linux keeps the bytes in memory, takes them for written, and has the next sync succeed
-//! without them. So opening a log writes it anew.
+//! Invariant: the contents of an opened log are on disk, whatever happened to the process that wrote it. A successful
+//! read does not prove this. After a failed sync, Linux keeps the bytes in memory, marks them as written, and lets the
+//! next sync succeed without writing them. Opening a log therefore rewrites it.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Why a node did not do what it was asked, by what the caller knows afterwards.
+//! The errors of a node, classified by what the caller can conclude about the outcome of its request.
 
 use weir_types::Code;
 

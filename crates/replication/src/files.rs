@@ -1,5 +1,6 @@
-//! What a member asks of the file system, in steps small enough that a crash between any two of them can be played
-//! through. `Directory` is the real one; the simulation has one that forgets what was not synced.
+//! The file system operations that a member uses, in steps small enough that a crash between any two can be simulated.
+//!
+//! `Directory` is the real implementation. The simulation has another one that loses unsynced data.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};

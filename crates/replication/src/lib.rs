@@ -1,12 +1,13 @@
-//! Replicated state: a raft group that runs a state machine. The only user of raft-rs, which no type in here shows.
+//! A Raft group that runs a replicated state machine. This is the only crate that uses raft-rs, and its public types do
+//! not expose raft-rs.
 //!
-//! What is proposed is durable on a majority before it is applied, and applied once, in the same order on every member.
-//! A group of one member, which elects itself at start, keeps the same promises with one disk; adding members later
-//! changes nothing for its users.
+//! A proposal is durable on a majority before it is applied. It is applied once, in the same order on every member. A
+//! group with one member elects that member at startup and gives the same guarantees with a single disk. Adding members
+//! later changes nothing for the users of the group.
 //!
-//! Start reading at [`Node::start`]; `member.rs` is what runs, `ready.rs` owns the order of persisting, sending and
-//! applying, `wal.rs` what a damaged log means. `weir-simulation` runs whole groups of the very same members on a network
-//! and on disks that misbehave.
+//! Start reading at [`Node::start`]. `member.rs` has the main logic, `ready.rs` defines the order of persisting,
+//! sending and applying, and `wal.rs` handles damaged logs. `weir-simulation` runs whole groups of these same members
+//! on a faulty network and faulty disks.
 
 mod disk;
 mod driver;

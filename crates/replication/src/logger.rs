@@ -1,4 +1,5 @@
-//! Hands raft-rs's log records (slog) to tracing, one level quieter: elections are routine to everybody else.
+//! Forwards the slog records of raft-rs to tracing at one level lower in severity, because elections are routine for
+//! the rest of the system.
 
 use std::convert::Infallible;
 use std::fmt::{Arguments, Write as _};

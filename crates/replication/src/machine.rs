@@ -1,4 +1,4 @@
-//! What a group replicates, and how its members reach each other: the two traits that users of this crate implement.
+//! The two traits that users of this crate implement: the replicated state machine, and the transport between members.
 
 use bytes::Bytes;
 use weir_types::Result;

@@ -1,7 +1,7 @@
-//! A member of a group without its thread: it takes batches of requests and ticks, and does what follows from them. All of
-//! it is deterministic, so that the simulation runs the very code that the thread runs.
+//! The logic of a group member, separate from its thread. It processes batches of requests and ticks.
 //!
-//! Everything that arrived while the disk was busy becomes one batch, so that many proposals share one sync.
+//! The logic is deterministic, so the simulation runs the same code as the real thread. All requests that arrive while
+//! the disk is busy form one batch, so that many proposals share one sync.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! Changes of a group's membership, one member at a time.
+//! Changes the membership of a group, one member at a time.
 //!
-//! A member to add first learns: it gets the log without having a vote, and gets its vote when it has all that was
-//! committed when it began. So adding a member that never comes, or takes long to catch up, costs the group nothing.
+//! A new member starts as a learner, which receives the log but has no vote. It becomes a voter when it has all entries
+//! that were committed when it started. A member that never connects, or is slow to catch up, therefore does not affect
+//! the group.
 //!
-//! No change leaves the group without a majority that answers: nobody could undo it.
+//! No change may leave the group without a responsive majority, because the group could not undo that change.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};

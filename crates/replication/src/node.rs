@@ -1,4 +1,4 @@
-//! A member of a group: how to start it, and the handle through which the rest of the process uses it.
+//! Starts a group member, and provides the handle through which the rest of the process uses it.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! Proposals on their way into the log.
+//! Tracks proposals until they are appended to the log.
 //!
-//! Raft takes none while the leader lets another member take over. They wait for what comes of that: if the other one does not
-//! take over in time, this one leads on, and whoever relies on its log has noticed nothing.
+//! Raft accepts no proposals during a leadership transfer, so they are held until the transfer ends. If the other
+//! member does not take over in time, this member remains the leader, and the users of its log notice nothing.
 
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};

@@ -1,9 +1,10 @@
-//! Heartbeats of a leader whose thread is busy.
+//! Sends heartbeats for a leader whose thread is blocked.
 //!
-//! A member's thread waits for its disk, and says nothing meanwhile. To the others, a disk that stalls for an election timeout would
-//! look like a leader that is gone. So a second thread repeats the last heartbeats for as long as the first one sends none. Raft takes
-//! them for messages that the network has doubled: they claim nothing that was not so when they were sent. A leader whose disk does not
-//! come back is replaced all the same, as they are repeated for a few election timeouts only.
+//! A member's thread sends nothing while it waits for its disk. If the disk stalled for an election timeout, the other
+//! members would conclude that the leader had failed. A second thread therefore repeats the last heartbeats while the
+//! first thread sends none. Raft treats them like duplicates from the network, and they claim only what was true when
+//! they were first sent. They are repeated for only a few election timeouts, so a leader whose disk does not recover is
+//! still replaced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

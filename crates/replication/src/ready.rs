@@ -1,8 +1,9 @@
-//! The durability order of a member, and the only place that knows it: **persist, then send, then apply**.
+//! The only code that defines a member's order of operations for durability: **persist, then send, then apply**.
 //!
-//! A vote or an entry is on disk before any message that promises it leaves, and a command is applied only when it is
-//! committed and on this disk. What a leader sends promises nothing about its own disk: its entries leave first, so that
-//! all members sync them at the same time, and its own copy counts once it is synced.
+//! A vote or an entry is on disk before any message that depends on it is sent. A command is applied only when it is
+//! committed and on the local disk. A leader's messages promise nothing about its own disk, so the leader sends its
+//! entries first and all members sync them concurrently. The leader's own copy counts toward the majority once it is
+//! synced.
 
 use std::sync::Arc;
 

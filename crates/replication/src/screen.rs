@@ -1,7 +1,8 @@
-//! What a message of another member has to be like before raft sees it.
+//! Validates messages from other members before raft-rs sees them.
 //!
-//! raft-rs trusts its peers, and panics on what no honest member sends. Invariant: whatever passes here does not make it panic. What
-//! a leader commits is believed all the same: raft bears members that fail, not members that lie.
+//! raft-rs trusts its peers, and panics on messages that a correct member would never send. Invariant: a message that
+//! passes these checks does not make it panic. Entries that a leader commits are still trusted, because Raft tolerates
+//! crashed members but not malicious ones.
 
 use std::collections::BTreeSet;
 

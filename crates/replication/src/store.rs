@@ -1,4 +1,5 @@
-//! The log as raft-rs reads it, kept in memory as well as on disk. Memory changes only after the disk has.
+//! The log storage that raft-rs reads. The log is kept both in memory and on disk, and memory is updated only after the
+//! disk.
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};

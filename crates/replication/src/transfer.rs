@@ -1,8 +1,8 @@
-//! Snapshots on their way, in chunks: a member that lags too far gets the leader's state without any message's being
-//! large, at the pace at which it takes it.
+//! Transfers snapshots in chunks. A member that lags too far receives the leader's state at its own pace, without any
+//! large message.
 //!
-//! A chunk that is lost is sent again, one that comes twice or too early is answered with what is there. Pure: time is
-//! ticks, and what is to be sent collects in an outbox.
+//! A lost chunk is sent again. If a chunk is a duplicate or arrives too early, the receiver replies with how much it
+//! has. The module does no I/O: time is measured in ticks, and outgoing messages are collected in an outbox.
 
 use std::collections::BTreeMap;
 

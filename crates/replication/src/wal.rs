@@ -1,14 +1,14 @@
-//! The log file: frames of records, and what it means when one cannot be read.
+//! The format of the log file, and the rules for frames that cannot be read.
 //!
-//! A file is `WEIRRAFT`, a version, and frames. A frame is a header (payload length, sequence number, checksum of the
-//! payload, checksum of the header) and a payload. Each frame is synced before the next is written. Therefore only the
-//! last frame can be torn, and it was never acknowledged: it is cut off. Anything else that does not check is damage,
-//! and is reported with file and offset, never skipped:
+//! A file consists of `WEIRRAFT`, a version, and frames. A frame is a header (payload length, sequence number, payload
+//! checksum, header checksum) followed by a payload. Each frame is synced before the next is written. Only the last
+//! frame can therefore be torn, and a torn frame was never acknowledged, so it is truncated. Any other invalid frame is
+//! damage, which is reported with its file and offset and is never skipped.
 //!
-//! - the file ends within a frame: torn;
-//! - the last frame is all there but wrong: torn if some sector of it reads as zeros, as sectors do that never reached
-//!   the disk; otherwise bytes have changed since;
-//! - a frame is wrong that others follow: damage.
+//! - If the file ends within a frame, that frame is torn.
+//! - If the last frame is complete but invalid, it is torn if one of its sectors reads as zeros, as unwritten sectors
+//!   do. Otherwise it is damaged.
+//! - If an invalid frame is followed by other frames, it is damaged.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! What members send each other: raft's own messages, and large snapshots in chunks. One tag byte, then fixed numbers in
-//! little-endian order, then the rest.
+//! The messages between members: Raft's own messages, and the chunks of large snapshots. Each has one tag byte, then
+//! fixed-size little-endian numbers, then the payload.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,5 @@
-//! What a crash may leave behind is recovered; what it cannot have left is reported with its file.
+//! Tests that a member recovers from any state that a crash can leave, and reports any other damage with the name of
+//! the file.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Groups of several members on a network whose links are cut.
+//! Tests of groups with several members under network partitions.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A state machine that remembers every command it applied, so that one applied twice, lost or reordered shows.
+//! A test state machine that records every command that it applies, so that duplicated, lost or reordered commands are
+//! detected.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Members of groups, started, stopped, cut off and damaged, seen through the public interface only.
+//! Tests that start, stop, partition and damage group members, using only the public interface.
 
 #[cfg(test)]
 mod damage;

@@ -1,4 +1,5 @@
-//! A group of one: it serves at once, restarts without losing or repeating anything, and keeps its directory small.
+//! Tests that a group with one member serves requests immediately, restarts without losing or repeating commands, and
+//! keeps its directory small.
 
 use std::time::{Duration, Instant};
 
