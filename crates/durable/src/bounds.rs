@@ -1,7 +1,9 @@
-//! The roots below which the paths of tables and snapshots lie. The JobManager gives them to a job, and each process
-//! holds what it is about to open against them: a link may lead elsewhere on each machine, and tomorrow.
+//! Checks that the paths of tables and snapshots are under the permitted root directories.
 //!
-//! Invariant: a refusal says nothing of what is outside, not even whether it exists.
+//! The JobManager assigns the roots to a job. Each process checks a path against them just before it opens the path,
+//! because a symbolic link can have a different target on each machine and can change over time.
+//!
+//! Invariant: a rejection reveals nothing about a path outside the roots, not even whether it exists.
 
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};

@@ -1,7 +1,8 @@
-//! Directories and small files that survive a crash of the machine, and the [`bounds`] that paths lie within.
+//! Creates directories and small files that survive a machine crash, and checks that paths are within their [`bounds`].
 //!
-//! On Linux a file's name is an entry of its directory: it is durable only once the directory is fsynced, and that
-//! directory only once its own parent is (see fsync(2)). Everything here keeps that order. All of it blocks.
+//! On Linux, a file's name is an entry in its directory. The name is durable only after that directory has been
+//! fsynced, and the directory's own name only after its parent has been fsynced (see fsync(2)). All functions here
+//! follow that order, and all of them block.
 
 pub mod bounds;
 
