@@ -1,8 +1,8 @@
-//! A directory in memory that forgets, in a crash, what was not synced: bytes at the end of files, which may be torn, and
-//! the newest changes of names.
+//! An in-memory directory that loses unsynced data in a crash: the bytes at the end of a file, which may be torn, and
+//! the latest changes to file names.
 //!
-//! After a sync that failed it lies, as Linux does: what was to be synced can be read until the machine crashes, counts as
-//! written, and no later sync writes it.
+//! After a failed sync it behaves like Linux. The affected data stays readable until the machine crashes and is marked
+//! as written, so no later sync writes it.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,12 +1,14 @@
-//! Seeded simulations of the parts of Weir that must agree with each other, whatever fails: the production state machines,
-//! one thread, virtual time, and every choice drawn from one seed. Nothing links this crate; all of it is tests.
+//! Deterministic simulations of the parts of Weir that must stay consistent under any failure.
 //!
-//! - `raft`: groups of the production member and log, on networks and disks that misbehave.
-//! - `cluster`: JobManagers that lead and are deposed, with the production metadata, coordinator, scheduler and reader
-//!   groups, against fake TaskManagers, a fake store and a fake snapshot directory.
+//! They run the production state machines on one thread in virtual time, and derive every random choice from one seed.
+//! The crate contains only tests, and no other crate depends on it.
 //!
-//! `cargo xtask sim 100000` runs so many seeds of each. A failure names its seed and prints what happened;
-//! `WEIR_SIMULATION_SEED=7 cargo test -p weir-simulation` runs that one again, exactly.
+//! - `raft` runs groups of the production member and log on faulty networks and disks.
+//! - `cluster` runs JobManagers that gain and lose leadership, with the production metadata, coordinator, scheduler and
+//!   reader groups, against fake TaskManagers, a fake store and a fake snapshot directory.
+//!
+//! `cargo xtask sim 100000` runs that many seeds of each simulation. A failure prints its seed and a trace of events.
+//! `WEIR_SIMULATION_SEED=7 cargo test -p weir-simulation` replays that seed exactly.
 
 #[cfg(test)]
 mod cluster;

@@ -1,4 +1,5 @@
-//! A network that drops, delays, doubles and reorders messages, and whose links can be cut in either direction.
+//! A simulated network that drops, delays, duplicates and reorders messages, and whose links can be cut in either
+//! direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Running many seeds on all cores, or the one that the environment names.
+//! Runs many seeds on all cores, or the single seed that an environment variable specifies.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,7 @@
-//! Calls to the store, and connections between TaskManagers and leaders: in order, as long as they last, but for copies that
-//! come late; what was under way when one breaks is lost.
+//! Simulates calls to the store, and connections between TaskManagers and leaders.
+//!
+//! A connection delivers messages in order, except for duplicates that arrive late. When it breaks, the messages in
+//! flight are lost.
 
 use std::collections::VecDeque;
 

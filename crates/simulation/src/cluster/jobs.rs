@@ -1,4 +1,4 @@
-//! The jobs that are run: a source, an exchange by key or one by one, and a sink that also sums up per key.
+//! The simulated jobs. Each has a source, a hash or forward exchange, and a sink that also keeps a sum per key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

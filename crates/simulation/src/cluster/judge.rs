@@ -1,4 +1,5 @@
-//! What must hold: at all times, and when everything has healed and ended. The expectations come from the input alone.
+//! Checks the invariants that must hold at all times, and those that must hold after all faults have healed and all
+//! jobs have ended. Expected results are derived from the input alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! JobManagers as members of the raft group: the production member and log, and the production metadata behind it.
+//! Simulates JobManagers as members of the Raft group, using the production member, log and metadata state machine.
 //!
-//! Judged here: all members give the same answers in the same order, and a reservation ends once.
+//! The module checks that all members return the same responses in the same order, and that each reservation ends only
+//! once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

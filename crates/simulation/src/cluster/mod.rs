@@ -1,11 +1,21 @@
-//! A whole cluster, run by a seed: JobManagers that lead and are deposed run the production metadata behind the production
-//! log, and everything that the production leader decides, against TaskManagers, a store and a snapshot directory that
-//! fail in every way they may. The reader groups, manifests and abort markers are production code as well.
+//! A deterministic simulation of a whole cluster, driven by a seed.
 //!
-//! Judged throughout: nothing is notified before it is complete, a reservation ends once, nothing is stored that is not
-//! charged, no manifest appears after an abort, a completed snapshot holds exactly what lies before its cut, the output of a completed
-//! savepoint is committed, and a job that has ended has no open transaction. And when the
-//! troubles end: every job runs on and can be stopped, nothing is lost or doubled, nothing is left over.
+//! JobManagers gain and lose leadership while they run the production metadata, log and leader logic. They work with
+//! TaskManagers, a store and a snapshot directory that fail in every permitted way. Reader groups, manifests and abort
+//! markers also use production code.
+//!
+//! The simulation checks these invariants throughout:
+//!
+//! - No completion is announced before the snapshot is complete.
+//! - Each reservation ends only once.
+//! - All stored bytes are charged.
+//! - No manifest appears after an abort.
+//! - A completed snapshot reflects exactly the records before its cut.
+//! - The output of a completed savepoint is committed.
+//! - A job that has ended has no open transaction.
+//!
+//! After the faults end, it checks that every job keeps running and can be stopped, that no record is lost or
+//! duplicated, and that no garbage remains.
 
 mod connections;
 mod jobs;

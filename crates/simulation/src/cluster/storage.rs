@@ -1,5 +1,5 @@
-//! The directory of snapshots that all processes share, in memory: conditional creates, names and bytes that are lost with
-//! the machine that wrote them until they are synced.
+//! An in-memory snapshot directory that all simulated processes share. It supports conditional creates. Unsynced names
+//! and bytes are lost if the machine that wrote them crashes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

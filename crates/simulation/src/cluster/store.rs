@@ -1,5 +1,5 @@
-//! The stream store: input streams, the production reader groups, pins, and the transactions of sinks. What it has
-//! answered is durable; when it is down, nobody gets an answer.
+//! A fake stream store with input streams, the production reader groups, pins and sink transactions. Every acknowledged
+//! call is durable. While the store is down, calls get no response.
 
 use std::collections::{BTreeMap, BTreeSet};
 

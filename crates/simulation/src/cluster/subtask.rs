@@ -1,4 +1,5 @@
-//! What subtasks do with records and barriers: sources read and route, sinks align, sum up and write.
+//! Simulates how subtasks process records and barriers. Sources read and route records; sinks align barriers, sum
+//! records and write them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

@@ -1,5 +1,7 @@
-//! A fake TaskManager: obeys commands by the production rules for terms and attempts, runs subtasks, writes files and
-//! acknowledges. It goes on without a leader, and what it could not say is said to the next one.
+//! A fake TaskManager, which applies the production rules for terms and attempts to commands, runs subtasks, writes
+//! files and acknowledges snapshots.
+//!
+//! It keeps running without a leader, and sends its undelivered messages to the next leader.
 
 mod writes;
 

@@ -1,4 +1,4 @@
-//! What goes wrong, how often, and when.
+//! Defines which faults are injected, how often, and when.
 
 use weir_types::ids::TaskManagerId;
 

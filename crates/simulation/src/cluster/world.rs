@@ -1,5 +1,5 @@
-//! Everything there is, in virtual time: members, TaskManagers, the store, the storage, connections, users, and what goes
-//! wrong, all decided by one seed.
+//! The complete state of a cluster simulation in virtual time: members, TaskManagers, the store, snapshot storage,
+//! connections, users and faults. One seed determines all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

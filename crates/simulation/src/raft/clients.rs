@@ -1,8 +1,9 @@
-//! Clients that write and read through whichever member they think leads, and remember what they were promised.
+//! Simulated clients that write and read through the member that they believe to be the leader, and check the responses
+//! for linearizability.
 //!
-//! An operation takes effect at one moment between being asked for and being answered. With a history that only grows, and
-//! in which all members agree, that comes down to this: whatever was answered before an operation was asked for stands
-//! before it in the history, and a read sees it.
+//! An operation must take effect at one instant between its request and its response. The history only grows and all
+//! members agree on it, so the check is simple. Every operation that completed before another one started must precede
+//! it in the history, and must be visible to it if it is a read.
 
 use std::collections::BTreeMap;
 

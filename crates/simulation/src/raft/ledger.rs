@@ -1,4 +1,4 @@
-//! The state machine of simulated groups, and the judge of what their members apply: all of them share one history.
+//! The state machine of simulated groups. It also checks that all members apply the same history of commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

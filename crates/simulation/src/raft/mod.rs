@@ -1,8 +1,15 @@
-//! Whole groups, run by a seed: the production member, state store and log, on a network that drops, delays, doubles and
-//! reorders, and on disks that lose what was not synced, while clients write and read and members come and go.
+//! A deterministic simulation of whole Raft groups, driven by a seed.
 //!
-//! Checked throughout: one leader a term; every member applies the same commands in the same order, once, without a gap;
-//! what was acknowledged stays; reads are linearizable; and when the troubles end, the group recovers.
+//! It runs the production member, state store and log while clients write and read and members join and leave. The
+//! network drops, delays, duplicates and reorders messages, and the disks lose unsynced data.
+//!
+//! The simulation checks these invariants:
+//!
+//! - Each term has at most one leader.
+//! - Every member applies the same commands in the same order, once each and without gaps.
+//! - An acknowledged command is never lost.
+//! - Reads are linearizable.
+//! - The group recovers after the faults end.
 
 mod clients;
 mod ledger;

@@ -1,4 +1,5 @@
-//! A group of members, their disks and network, clients, and whatever goes wrong, all decided by one seed.
+//! The complete state of a Raft simulation: the members, their disks and network, the clients, and the faults. One seed
+//! determines all of it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

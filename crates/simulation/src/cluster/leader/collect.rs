@@ -1,4 +1,4 @@
-//! What nobody needs any more is found and removed.
+//! The simulated leader's garbage collection, which finds and removes data that is no longer needed.
 
 use weir_coordination::checkpoint::short;
 use weir_state::manifest::delete_snapshot;

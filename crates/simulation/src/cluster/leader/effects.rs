@@ -1,4 +1,5 @@
-//! The effects of the production core, carried out on the fakes: the store, storage, and connections to TaskManagers.
+//! Executes the effects of the production leader core on the fake store, the fake snapshot storage and the simulated
+//! TaskManager connections.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

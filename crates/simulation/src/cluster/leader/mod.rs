@@ -1,9 +1,9 @@
-//! The shell of a leading JobManager: carries out what the production core decides, as the real one does, with every wait and every
-//! failure drawn from the seed.
+//! The I/O layer of a simulated leading JobManager. Like the real one, it executes the decisions of the production
+//! core, but the seed determines every delay and every failure.
 //!
-//! Commands are committed in groups: whatever has come while the last ones were being committed. Work beside the loop is a list of
-//! steps, each of which takes effect at some later time, or fails before or after its effect; what comes of it is told to the leader
-//! that asked, if that still leads.
+//! Commands are committed in groups: each group has the commands that arrived while the previous group was being
+//! committed. Background work is a list of steps. Each step takes effect at a later time, or fails before or after its
+//! effect. The result is reported to the leader that requested the work, if it is still the leader.
 
 mod collect;
 mod effects;

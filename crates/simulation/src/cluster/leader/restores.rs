@@ -1,5 +1,5 @@
-//! A user submits a job that goes on from a savepoint of another one: the savepoint is read, production code plans the restore, and
-//! the log has the last word.
+//! Simulates the submission of a job that is restored from another job's savepoint. The leader reads the savepoint,
+//! production code plans the restore, and the log makes the final decision.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

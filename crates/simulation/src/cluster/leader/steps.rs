@@ -1,4 +1,4 @@
-//! Work beside the loop: steps one after the other, each at some later time.
+//! Runs the simulated leader's background work as a sequence of steps, each after a delay.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

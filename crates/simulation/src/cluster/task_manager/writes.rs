@@ -1,4 +1,5 @@
-//! The files that sinks write: granted, written, synced, acknowledged, or given up.
+//! Simulates the files that sink subtasks write, from the grant through the write and the sync to the acknowledgement
+//! or the abort.
 
 use weir_types::control::{FromTaskManager, GrantRequest, SnapshotDeclined};
 use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
