@@ -1,4 +1,5 @@
-//! Compares `docs/operations/configuration.md` with the code: the page has a row for every key of a server, with its default, and no other.
+//! Compares `docs/operations/configuration.md` with the code. The page must have a row with the default value for every
+//! configuration key of a server, and no other rows.
 
 use std::collections::BTreeMap;
 

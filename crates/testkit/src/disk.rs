@@ -1,4 +1,5 @@
-//! What a disk takes by itself: measured in the same minute as what is written to it, as disks differ from one to the next.
+//! Measures the raw sequential write rate of a disk. Disks differ, so a benchmark takes this baseline in the same
+//! minute as its own measurement.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

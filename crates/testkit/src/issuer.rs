@@ -1,4 +1,5 @@
-//! An issuer of JSON Web Tokens on loopback, with as much of OpenID Connect as finding its keys takes.
+//! A JSON Web Token issuer on the loopback interface. It implements enough of OpenID Connect for clients to discover
+//! its keys.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

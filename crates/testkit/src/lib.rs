@@ -1,4 +1,4 @@
-//! What tests and measurements of several crates share. Never a dependency of anything else.
+//! Helpers that the tests and benchmarks of several crates share. Production code never depends on this crate.
 
 pub mod configuration;
 pub mod disk;

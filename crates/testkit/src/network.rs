@@ -1,6 +1,7 @@
-//! A network in memory for any kind of message, whose links can be cut and restored.
+//! An in-memory network for any message type, whose links can be cut and restored.
 //!
-//! Delivery is immediate and in order, on the sender's thread; a message over a cut link is lost without a trace.
+//! Messages are delivered immediately and in order, on the sender's thread. A message on a cut link is dropped
+//! silently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,6 +1,7 @@
-//! Ports that tests listen on, leave, and listen on again.
+//! Reserves ports for tests that stop listening and later listen on the same port again.
 //!
-//! A port that nobody listens on is given to whoever asks for any that is free, or connects from one: other tests do so all the time.
+//! Without a reservation, the kernel may assign an unused port to any socket that asks for a free port or opens a
+//! connection, and other tests do both constantly.
 
 use std::fmt;
 use std::io;

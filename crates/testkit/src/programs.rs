@@ -1,5 +1,5 @@
-//! Programs that tests talk to, in a directory of their own: they end, and it is deleted, together with the process that started them,
-//! whatever ends that.
+//! Runs external programs for tests, in a separate directory. When the process that started them ends for any reason,
+//! the programs are stopped and the directory is deleted.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Write as _};

@@ -1,4 +1,4 @@
-//! A real schema registry on this machine, with Confluent's interface.
+//! Runs a real local schema registry that implements Confluent's API.
 
 use std::io::{self, Read, Write as _};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,4 @@
-//! The servers that other tests talk to: they start, are killed, and come back.
+//! Tests that the servers that other tests use can be started, killed and restarted.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! A real Kafka on this machine, of one or several nodes, for tests and measurements.
+//! Runs a real local Kafka cluster with one or more nodes, for tests and benchmarks.
 //!
-//! Every node is a broker and a controller, and listens for each way to log in. [`Kafka::shared`] is the one to use where a test does
-//! nothing to the nodes: give each test topics of its own.
+//! Every node is both a broker and a controller, and has a listener for each authentication method. A test that does
+//! not stop or change nodes should use [`Kafka::shared`], with topics of its own.
 
 use std::fmt::Write as _;
 use std::fs;
