@@ -1,7 +1,7 @@
-//! The control loop: keeps a session with the JobManager and turns everything that happens into one sequence of events.
+//! The control loop, which maintains the session with the JobManager and serialises all events into one sequence.
 //!
-//! Subtasks do not notice a lost session: they run on, and the next registration says what runs. What could not be sent
-//! meanwhile is kept, within bounds, and sent then.
+//! Subtasks keep running when the session is lost, and the next registration reports which of them are running.
+//! Messages that could not be sent in the meantime are buffered, up to a limit, and are sent in the new session.
 
 use std::collections::VecDeque;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! The `weir-taskmanager` process: its threads, its listeners, and what runs on them.
+//! The `weir-taskmanager` process, which sets up the threads and listeners and starts the services on them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which attempt of each job counts: everything of a lower one is refused.
+//! Tracks the latest attempt of each job, so that all requests from older attempts are rejected.
 
 use std::collections::{HashMap, VecDeque};
 

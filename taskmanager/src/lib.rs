@@ -1,11 +1,11 @@
-//! The TaskManager: runs subtasks of jobs in its slots, and moves their data to other TaskManagers.
+//! The TaskManager, which runs the subtasks of jobs in its slots and exchanges their data with other TaskManagers.
 //!
-//! - [`agent`]: the session with the JobManager and the one loop through which everything passes;
-//! - [`execution::tasks`]: which attempts run, and what commands count;
-//! - [`execution::attempt`] and [`execution::slots`]: how subtasks are started, and on which threads they run;
-//! - [`exchange`]: the data plane.
+//! - [`agent`] has the session with the JobManager, and the control loop that handles all events.
+//! - [`execution::tasks`] tracks the running attempts and decides which commands are valid.
+//! - [`execution::attempt`] and [`execution::slots`] start subtasks and provide their threads.
+//! - [`exchange`] is the data plane.
 //!
-//! Invariant: computing happens on the slots' threads and nowhere else, so that it never delays a heartbeat.
+//! Invariant: computation runs only on the slots' threads, so it never delays a heartbeat.
 
 mod agent;
 mod config;

@@ -1,6 +1,7 @@
-//! The sink that brings the rows of a query to the JobManager, which passes them on to the client that waits for them.
+//! The sink that sends the rows of a query to the JobManager, which forwards them to the waiting client.
 //!
-//! Invariant: as long as the client has not taken what was sent, at most a step's rows wait here, and the chain takes no further step.
+//! Invariant: until the client has consumed the rows already sent, the sink buffers at most the rows of one step and
+//! backpressures the chain.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

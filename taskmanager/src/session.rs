@@ -1,8 +1,8 @@
-//! A session with the JobManager that leads: found among all, opened by a registration, kept by heartbeats, ended by either
-//! side.
+//! A session with the leading JobManager. The TaskManager finds the leader, opens the session by registering, and keeps
+//! it alive with heartbeats. Either side can end it.
 //!
-//! Sending never waits: a JobManager that does not take what it is sent loses the session. Only one that a majority has just
-//! confirmed answers that it leads: nobody registers with one that is deposed.
+//! Sending never blocks: if the JobManager does not consume its messages, the session ends. A JobManager reports itself
+//! as the leader only if a majority has just confirmed it, so a TaskManager does not register with a deposed leader.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! What a TaskManager shows of itself: metrics of the whole process, and its subtasks one by one at `/subtasks`.
+//! The TaskManager's monitoring data: metrics for the whole process, and counters for each subtask at `/subtasks`.
 //!
-//! Counters at `/subtasks` are those of the moment at which they are asked for; metrics are brought up to date with the
-//! heartbeats. Metrics carry no job or subtask labels, so that their number stays bounded however many jobs come and go.
+//! The counters at `/subtasks` are read at the time of the request, whereas metrics are updated with each heartbeat.
+//! Metrics have no job or subtask labels, so their number stays bounded however many jobs run over time.
 
 use std::collections::HashMap;
 use std::sync::Arc;

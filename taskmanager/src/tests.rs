@@ -1,4 +1,4 @@
-//! Whole TaskManagers against a JobManager that is played by the test, over real sockets.
+//! Tests of whole TaskManagers against a fake JobManager, over real sockets.
 
 mod busy;
 mod jobmanager;

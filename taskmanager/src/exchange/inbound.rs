@@ -1,8 +1,8 @@
-//! The receiving end: frames of a peer's stream go to their channels, each of which has a task of its own that decodes,
-//! hands elements to the input gate and gives their credits back.
+//! The receiving side of the data plane, which dispatches the frames of a peer's stream to their channels.
 //!
-//! The loop over a stream never waits for a channel: a channel holds what it has credits for and no more, and a peer that
-//! sends beyond its credits loses the channel. A channel whose stream ends before its end of input breaks.
+//! Each channel has its own task, which decodes elements, passes them to the input gate, and returns their credits. The
+//! loop that reads a stream never waits for a channel. A channel buffers only the data that it has granted credits for,
+//! and fails if the peer exceeds its credits. A channel also fails if its stream ends before its end of input.
 
 use std::collections::HashMap;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
-//! Record batches as Arrow IPC messages, without trusting the sender.
+//! Encodes and decodes record batches as Arrow IPC messages, without trusting the sender.
 //!
-//! Arrow's reader checks values (UTF-8, offsets, null counts) but slices its input by the message's own numbers and
-//! panics where they lie. [`decode`] therefore walks the message beside the schema first: every buffer lies within the
-//! body, every validity bitmap covers its array, and nothing is missing or left over.
+//! Arrow's reader validates values (UTF-8, offsets, null counts), but it slices its input by the lengths in the message
+//! and panics if they are wrong. [`decode`] therefore first checks the message against the schema: every buffer must be
+//! within the body, every validity bitmap must cover its array, and nothing may be missing or left over.
 
 use std::collections::HashMap;
 

@@ -1,9 +1,10 @@
-//! The data plane: channels between subtasks of different TaskManagers.
+//! The data plane, which provides the channels between subtasks on different TaskManagers.
 //!
-//! Every ordered pair of TaskManagers shares one gRPC stream for all of its channels. A channel sends only what its
-//! receiver has room for (credits in bytes), and its elements are cut into chunks that take turns with those of the other
-//! channels: no channel waits for another's receiver, nor for another's large batch. A stream that breaks breaks all of
-//! its channels, at both ends, with an error that names the peer.
+//! Each ordered pair of TaskManagers shares one gRPC stream for all of its channels. Flow control is credit-based: a
+//! channel sends only as many bytes as its receiver has granted. Elements are split into chunks, which are interleaved
+//! with the chunks of other channels. A channel is therefore never blocked by another channel's backpressure or by
+//! another channel's large batch. If a stream breaks, all of its channels fail at both ends with an error that names
+//! the peer.
 
 mod inbound;
 mod ipc;

@@ -1,8 +1,8 @@
-//! The sending end: one connection per peer, one task per channel.
+//! The sending side of the data plane, with one connection per peer and one task per channel.
 //!
-//! A channel's task takes an element out of its local channel only when it has credits, so that a receiver without room
-//! holds up its sender and nobody else. Chunks of all channels go through one short queue whose waiters are served in
-//! order: a channel with many chunks gets one turn at a time.
+//! A channel's task takes an element from its local channel only when it has credits, so a slow receiver backpressures
+//! only its own sender. The chunks of all channels pass through one short queue that serves waiting tasks in order. A
+//! channel with many chunks therefore sends one chunk per turn.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,7 +1,7 @@
-//! Where arriving channels meet the subtasks deployed here, whichever comes first.
+//! Matches incoming channels with the subtasks that are deployed on this TaskManager, whichever arrives first.
 //!
-//! A channel is taken once. One that arrives before its subtask waits without credits, so that it costs no memory but its
-//! name; one of a lower attempt is refused.
+//! Each channel can be claimed once. A channel that arrives before its subtask waits without credits, so it uses no
+//! memory except for its id. A channel of an older attempt is rejected.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,7 +1,7 @@
-//! What an exchange may carry, and how both of its ends make sure that they mean the same columns.
+//! Defines the data types that an exchange supports, and lets both ends verify that they have the same columns.
 //!
-//! A schema travels as text and is compared, never decoded: a peer's bytes cannot reach Arrow's schema reader, which
-//! trusts its input. Metadata of fields does not count; names, types and nullability do.
+//! A schema is sent as a string that is compared but never parsed. A peer's bytes therefore never reach Arrow's schema
+//! reader, which trusts its input. The comparison covers names, types and nullability, and ignores field metadata.
 
 use arrow::datatypes::{DataType, Field, Fields, Schema};
 use weir_types::{Code, Error, Result};

@@ -1,4 +1,4 @@
-//! Two data planes in one process, over real sockets.
+//! Tests of two data planes in one process, connected by real sockets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Elements on the wire: cut into chunks by the sender, put together by the receiver.
+//! The wire format of stream elements. The sender splits them into chunks, and the receiver reassembles them.
 //!
-//! An element larger than [`ELEMENT_BYTES`] is split by rows if it can be, and nothing larger than
-//! [`ELEMENT_BYTES_MAX`] is sent or accepted; both sides charge an element [`cost`] credits.
+//! An element larger than [`ELEMENT_BYTES`] is split by rows if possible. No element larger than [`ELEMENT_BYTES_MAX`]
+//! is sent or accepted. Both sides use [`cost`] to compute the credits that an element consumes.
 
 use std::collections::VecDeque;
 

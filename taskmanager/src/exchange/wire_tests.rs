@@ -1,4 +1,4 @@
-//! Elements through encoder, chunks and assembler.
+//! Round-trip tests of encoding, chunking and reassembling elements.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! Starts a TaskManager's share of an attempt: plans it, connects its channels, and hands each subtask to its slot.
+//! Starts this TaskManager's part of an attempt: plans the subtasks, connects their channels, and hands each subtask to
+//! its slot.
 //!
-//! Whatever happens to a subtask, a panic included, ends in exactly one [`TaskEvent::Ended`].
+//! Every subtask produces exactly one [`TaskEvent::Ended`], however it ends, even if it panics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};

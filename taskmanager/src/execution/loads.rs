@@ -1,4 +1,5 @@
-//! How busy the subtasks of an attempt were while a snapshot was taken: what slow barriers are mostly explained by.
+//! Measures how busy and how backpressured the subtasks of an attempt were during a snapshot. This usually explains why
+//! a barrier was slow.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

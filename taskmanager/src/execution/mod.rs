@@ -1,4 +1,4 @@
-//! Attempts of jobs on this TaskManager: which of them run, and on which threads.
+//! Executes job attempts on this TaskManager: tracks which attempts run, and assigns them to threads.
 
 pub(crate) mod attempt;
 pub(crate) mod loads;

@@ -1,11 +1,13 @@
-//! Slots: one compute thread each. Subtasks of all operator chains that share a slot take turns on its thread, and
-//! nothing else runs there, so that computing never starves heartbeats and the network.
+//! Slots, each of which is one compute thread.
 //!
-//! While there is something to restore, a slot has a thread beside it, which reads the state of its subtasks and waits
-//! until they have taken it in: no slot waits for another, and no snapshot for a restore.
+//! The subtasks of all operator chains that share a slot take turns on its thread. Nothing else runs on that thread, so
+//! computation never starves heartbeats or the network.
 //!
-//! Nothing can stop a thread that computes. Where a cancelled subtask keeps one busy, its slot goes on with another thread, and the
-//! old one ends with what it computes.
+//! During a restore, a slot has a second thread that reads the state of its subtasks and waits until they have consumed
+//! it. A slot therefore never waits for another slot, and a snapshot never waits for a restore.
+//!
+//! A thread cannot be interrupted while it computes. If a cancelled subtask keeps its thread busy, the slot continues
+//! on a new thread, and the old thread exits when its computation ends.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,9 +1,15 @@
-//! Which attempts run here. Commands and events go in, messages for the JobManager come out; nothing here waits.
+//! Tracks the attempts that run on this TaskManager. It takes commands and events, returns messages for the JobManager,
+//! and never blocks.
 //!
-//! Invariants: at most one attempt of a job runs at a time; a higher one starts when the last subtask of the lower one is
-//! gone, but for those that it takes over: they run on, and answer to the new attempt's number outside of this file. Commands of a lower term and deployments of an attempt that is over are refused, with an answer where the
-//! protocol has one. A terminal state absorbs whatever comes after it, and is remembered until a JobManager lets the attempt
-//! go: one that takes over hears of what ended while nobody led.
+//! Invariants:
+//!
+//! - At most one attempt of a job runs at a time. A newer attempt starts when the last subtask of the older one has
+//!   ended, except for the subtasks that it takes over. Those keep running, and code outside this file addresses them
+//!   by the new attempt's number.
+//! - Commands from an older term, and deployments of an attempt that has ended, are rejected, with a response if the
+//!   protocol has one.
+//! - A terminal state ignores all later events, and is kept until a JobManager releases the attempt. A new leader
+//!   therefore learns about attempts that ended while there was no leader.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

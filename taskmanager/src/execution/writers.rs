@@ -1,9 +1,9 @@
-//! The threads that write snapshot files: one for each job that runs here, so that a large savepoint of one job does not delay the
-//! checkpoints of another.
+//! The threads that write snapshot files. Each job on this TaskManager has its own, so that a large savepoint of one
+//! job does not delay the checkpoints of another.
 //!
-//! A slot belongs to one job at a time, so a job uses the thread of its lowest slot. That bounds the threads by the number of slots. The
-//! subtasks of one job take turns on its thread, which bounds its buffers by those of one file. A thread exists only while it has work,
-//! and for some seconds afterwards.
+//! A slot belongs to one job at a time, so a job uses the writer thread of its lowest slot. There are therefore at most
+//! as many threads as slots. The subtasks of one job take turns on its thread, so the job needs buffers for only one
+//! file at a time. A thread exists only while it has work, and for a few seconds afterwards.
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use weir_service::runtime::yield_cores;

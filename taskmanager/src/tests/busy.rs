@@ -1,4 +1,4 @@
-//! A subtask that computes when it is cancelled.
+//! Tests the cancellation of a subtask that is in the middle of a computation.
 
 use std::sync::Mutex;
 use std::sync::mpsc::Receiver;

@@ -1,4 +1,4 @@
-//! A JobManager whose every word is the test's.
+//! A fake JobManager that sends only the messages that a test specifies.
 
 use std::pin::Pin;
 

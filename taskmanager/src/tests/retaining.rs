@@ -1,4 +1,4 @@
-//! Subtasks that run on while others of their attempt are started anew.
+//! Tests of subtasks that keep running while other subtasks of their attempt are restarted.
 
 use weir_types::control::{RetainSubtasks, SubtaskProgress};
 
