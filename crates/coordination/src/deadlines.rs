@@ -1,4 +1,4 @@
-//! When each of many is due, and who is next, without looking at all of them.
+//! A set of deadlines that finds the next one without scanning all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Who is alive. A TaskManager is lost when it has been silent for longer than the timeout; a broken session is noticed
-//! by whoever holds the session and needs no timeout.
+//! Tracks which TaskManagers are alive. A TaskManager is lost when it has been silent for longer than the timeout.
+//!
+//! A broken session needs no timeout, because the owner of the session detects it.
 
 use std::collections::BTreeMap;
 

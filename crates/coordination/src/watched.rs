@@ -1,5 +1,5 @@
-//! Jobs, with a note of those that somebody may have changed: what is known of all of them together is brought up to date by looking at
-//! these alone.
+//! A map of jobs that records which entries may have changed, so that indexes across all jobs can be updated from those
+//! entries alone.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 

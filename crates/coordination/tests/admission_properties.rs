@@ -1,6 +1,8 @@
-//! Whatever is asked for in whatever order: what lies on storage never exceeds what is charged, is equal to it when nothing
-//! is under way, and nothing is charged beyond the limit in force. Storage is modelled here, by files and what was written
-//! to them; the state machine has no part in that.
+//! Property tests of snapshot admission, for arbitrary requests in arbitrary order.
+//!
+//! The bytes in storage never exceed the bytes charged, and equal them when no operation is in progress. Nothing is
+//! charged beyond the current limit. The test models storage as files and their sizes, independently of the state
+//! machine.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 

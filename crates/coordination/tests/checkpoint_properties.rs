@@ -1,5 +1,7 @@
-//! Whatever happens in whatever order, the coordinator keeps its order: a shell that answers late, wrongly, twice or never
-//! cannot make it notify before it has committed, send barriers before it may, or leave a request without an answer.
+//! Property tests of the order of the coordinator's steps, for arbitrary events in arbitrary order.
+//!
+//! The I/O layer may respond late, wrongly, twice or never. The coordinator must still never announce a completion
+//! before it is committed, send barriers too early, or leave a request unanswered.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 

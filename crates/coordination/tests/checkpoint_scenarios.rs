@@ -1,6 +1,8 @@
-//! Replays `testdata/checkpoint/*.txt`: events in, printed actions out. A scenario is a list of steps; each is an event
-//! line beginning with `>`, `>` + the time in ms, the event's name and its arguments, followed by the actions expected, one
-//! per line. `UPDATE_SCENARIOS=1` rewrites the expectations from what the coordinator does.
+//! Replays the scenarios in `testdata/checkpoint/*.txt`, and compares the coordinator's actions with the expected ones.
+//!
+//! A scenario is a list of steps. Each step is an event line, followed by the expected actions, one per line. An event
+//! line consists of `>`, the time in ms, the event's name and its arguments. `UPDATE_SCENARIOS=1` replaces the expected
+//! actions with the actual ones.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "helpers of a test")]
 

@@ -1,8 +1,13 @@
-//! Whatever happens, in whatever order: what a completed snapshot says is prepared is committed, once, and nothing else is.
+//! Property tests of exactly-once output: the output that a completed snapshot lists as prepared is committed once, and
+//! no other output is committed.
 //!
-//! The replicated state is the real one. A directory and a stream store of a few lines keep what is prepared; a job prepares, its
-//! snapshots complete or fail, attempts follow one another and take over any of the subtasks, what was replaced goes on writing,
-//! leaders come and go in the middle of carrying something out and may do so late, and the end of the input comes at any time.
+//! The tests use the real replicated state, with minimal models of a directory and a stream store that hold the
+//! prepared output. These events occur in arbitrary order:
+//!
+//! - The job prepares output, and its snapshots complete or fail.
+//! - A new attempt starts and takes over any of the subtasks, while replaced subtasks keep writing.
+//! - A leader is replaced while it carries out a decision, and may finish doing so late.
+//! - The input ends.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test")]
 

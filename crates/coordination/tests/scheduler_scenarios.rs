@@ -1,4 +1,5 @@
-//! Replays `testdata/scheduler/*.txt`: events in, printed actions out; see `checkpoint_scenarios.rs` for the format.
+//! Replays the scenarios in `testdata/scheduler/*.txt`, and compares the scheduler's actions with the expected ones.
+//! `checkpoint_scenarios.rs` describes the format.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "helpers of a test")]
 

@@ -1,6 +1,6 @@
-//! Puts acknowledgements together into what a snapshot holds.
+//! Assembles the contents of a snapshot from the acknowledgements of its subtasks.
 //!
-//! Invariant: contents exist only if every subtask has acknowledged, and every split of every source has a position.
+//! Invariant: the contents exist only if every subtask has acknowledged and every split of every source has a position.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,14 @@
-//! The order of a snapshot, which is Weir's durability contract: reserve, start the reader groups' checkpoints, send
-//! barriers, gather acknowledgements, publish the manifest, complete, notify. This file owns it.
+//! Defines the order of the steps of a snapshot, which is Weir's durability contract.
 //!
-//! Invariants: no barrier is sent before the reservation is committed and the reader groups have agreed; nobody is
-//! notified of a completion before it is committed; a reservation ends once, as complete or as aborted, and if barriers
-//! were sent, aborting first makes sure that no manifest can appear any more.
+//! The steps are: reserve, start the checkpoints of the reader groups, send barriers, collect acknowledgements, publish
+//! the manifest, complete, and notify.
+//!
+//! Invariants:
+//!
+//! - No barrier is sent before the reservation is committed and the reader groups have agreed.
+//! - No completion is announced before it is committed.
+//! - A reservation ends once, as either complete or aborted. If barriers were sent, an abort first ensures that no
+//!   manifest can be published.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,7 +1,8 @@
-//! The snapshot in flight: how far it is, and how it is given up from there.
+//! The snapshot in flight: its current phase, and how it is aborted from each phase.
 //!
-//! Invariant: every phase that waits for somebody who may never answer ends at the snapshot's deadline. Those that wait for
-//! the log, or for what only the storage knows, do not: until then nobody can say how the snapshot has ended.
+//! Invariant: every phase that waits for a peer that may never respond ends at the snapshot's deadline. Phases that
+//! wait for the log, or for an outcome that only the storage knows, have no deadline, because the result of the
+//! snapshot is unknown until they end.
 
 use weir_types::backoff::Backoff;
 use weir_types::ids::SnapshotId;

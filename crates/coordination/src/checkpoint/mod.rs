@@ -1,7 +1,9 @@
-//! Checkpoints and savepoints of one job: one mechanism for both.
+//! Coordinates the checkpoints and savepoints of one job. Both use the same mechanism.
 //!
-//! [`Coordinator`] takes events and returns actions; the shell carries actions out and reports how they went as events.
-//! Invariant: at most one snapshot of a job is between its reservation and its end.
+//! [`Coordinator`] takes events and returns actions. The JobManager's I/O layer executes the actions and reports their
+//! results as events.
+//!
+//! Invariant: a job has at most one snapshot that is reserved and has not ended.
 
 mod contents;
 mod coordinator;

@@ -1,4 +1,4 @@
-//! Requests for snapshots whose turn has not come: behind the snapshot in flight, or before an attempt runs.
+//! The queue of snapshot requests that wait for the snapshot in flight to end, or for an attempt to start running.
 
 use weir_types::ids::JobId;
 use weir_types::time::Millis;

@@ -1,4 +1,4 @@
-//! Attempts of jobs: deploying and ending them, and what the scheduler decides about them.
+//! Deploys and ends the attempts of jobs, following the scheduler's decisions.
 
 use std::collections::BTreeSet;
 

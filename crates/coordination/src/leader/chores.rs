@@ -1,6 +1,6 @@
-//! What is tried until it succeeds: one queue for all of it, and one way to wait between two tries.
+//! The retry queue. All operations that are retried until they succeed share this queue and one backoff policy.
 //!
-//! Invariant: of each chore one try is under way at a time.
+//! Invariant: each operation has at most one try in progress.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What subtasks say of their progress: kept for people, also for a while after a job has ended. Nothing is decided by it but
-//! whether a job is idle.
+//! The progress counters that subtasks report. They are kept for display, including for a while after a job has ended.
+//! The only decision that depends on them is whether a job is idle.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,11 +1,15 @@
-//! New splits of the tables that running jobs read: partitions and files that have come since the job was created.
+//! Split discovery, which finds the partitions and files that were added to the source tables of a running job after
+//! the job was created.
 //!
-//! The leader looks at the interval that a table asks for. What is new is dealt out as if it had been there from the beginning, then
-//! committed, and only then told to whoever reads it.
+//! The leader checks each table at the table's configured interval. It assigns new splits as if they had existed from
+//! the beginning, commits them to the log, and only then sends them to their subtasks.
 //!
-//! Invariants: nobody reads a split that is not in the log, and no attempt is prepared while one is on its way there, so that each
-//! is read by one subtask, from its beginning. Where several subtasks get new splits at once, none reads its own before event time
-//! waits for all of them everywhere: behind a checkpoint it does.
+//! Invariants:
+//!
+//! - A subtask reads only splits that are in the log, and no attempt is prepared while new splits are being committed.
+//!   Each split is therefore read by one subtask, from its beginning.
+//! - If several subtasks receive new splits at once, none starts reading them until the new splits hold back the
+//!   watermark in all of those subtasks. That is guaranteed after a checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! What happens to a leader, and what it wants done: both in closed enums. Whoever carries an effect out says how that went with the
-//! event that its description names.
+//! The events that a leader handles and the effects that it requests, as two closed enums.
+//!
+//! The caller that executes an effect reports the result with the event that the effect's documentation names.
 
 use std::collections::{BTreeSet, VecDeque};
 

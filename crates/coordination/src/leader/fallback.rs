@@ -1,8 +1,9 @@
-//! Falling back: what a job goes on from when its newest snapshot proves damaged, or its sources no longer hold what the
-//! snapshot goes on from.
+//! Chooses an older snapshot for a job when its latest snapshot is damaged, or when its sources no longer have the
+//! records at the snapshot's positions.
 //!
-//! Invariants: a snapshot is entered as damaged only if this process has seen the damage itself, so that one TaskManager
-//! that does not reach the storage damages nothing; and the next attempt is not prepared before that is committed.
+//! Invariants: a snapshot is recorded as damaged only if this process has observed the damage itself, so a TaskManager
+//! that cannot reach the storage does not invalidate any snapshot. The next attempt is not prepared until that record
+//! is committed.
 
 use weir_types::control::SubtaskStatus;
 use weir_types::deployment::SubtaskState;

@@ -1,8 +1,9 @@
-//! Bytes that the snapshots in flight may write: reserved and granted through the log, given to subtasks as they ask.
+//! Manages the bytes that snapshots in flight may write. Bytes are reserved and granted through the log, and are handed
+//! to subtasks on request.
 //!
-//! Invariant: what the subtasks of a snapshot have been given, together with what stands in its manifest's place, never exceeds
-//! what the log charges to it. Until there is a manifest, the marker that keeps one from appearing has its room there. A snapshot
-//! that a limit leaves no room for is aborted, and its job goes on.
+//! Invariant: the bytes handed to the subtasks of a snapshot, plus the size of its manifest, never exceed the bytes
+//! that the log charges to the snapshot. Until the manifest exists, its share is reserved for the abort marker. A
+//! snapshot that would exceed a limit is aborted, and its job keeps running.
 
 use std::collections::BTreeMap;
 

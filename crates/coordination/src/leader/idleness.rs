@@ -1,9 +1,13 @@
-//! Jobs to which nothing happens: another checkpoint would hold what the last one holds, so periodic ones are taken less often.
+//! Detects idle jobs and takes their periodic checkpoints less often, because a new checkpoint would have the same
+//! contents as the previous one.
 //!
-//! Invariants: a job is idle only while all checkpoints that it keeps are whole, were triggered after its subtasks' counters were last
-//! seen to move, and are newer than its savepoints: no output waits to be committed, and no pin or savepoint to be let go. The first
-//! heartbeat that shows otherwise ends it, and the checkpoint that is overdue begins. What no counter shows, such as a file that is to be
-//! written after a delay, is left to the checkpoints that an idle job still takes.
+//! Invariant: a job is idle only while all of its retained checkpoints are intact, were triggered after its subtasks'
+//! counters last changed, and are newer than its savepoints. No output is then waiting to be committed, and no pin or
+//! savepoint is waiting to be released.
+//!
+//! The first heartbeat that shows activity ends the idle period, and the overdue checkpoint starts. Activity that no
+//! counter shows, such as a file that is written after a delay, is covered by the checkpoints that an idle job still
+//! takes.
 
 use weir_types::ids::{BarrierId, JobId};
 use weir_types::time::Millis;

@@ -1,8 +1,12 @@
-//! Imports: a savepoint of another cluster is admitted, copied, and completed like one of this cluster's.
+//! Imports a savepoint from another cluster. The savepoint is admitted, copied, and completed like a local one.
 //!
-//! Invariants: nothing is copied before it is admitted and charged; what an import leaves that does not complete is swept
-//! like any failed snapshot's files, and not before its one writer, this JobManager, has stopped. Whatever it is doing, an
-//! import ends at its deadline or when it is cancelled: copying at the next block, waiting at once.
+//! Invariants:
+//!
+//! - Nothing is copied before the import is admitted and charged.
+//! - The files of an import that does not complete are removed like those of any failed snapshot, but only after their
+//!   only writer, this JobManager, has stopped.
+//! - An import always ends at its deadline or when it is cancelled. A copy stops at the next block, and a wait stops
+//!   immediately.
 
 use weir_types::ids::Attempt;
 use weir_types::snapshot::{Annotations, SnapshotKind};

@@ -1,4 +1,5 @@
-//! Jobs that go on, or of which a snapshot does: what only the leader knows of them.
+//! The leader's in-memory state of each job that has not ended or that has a snapshot in flight. This state is not
+//! replicated.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What the JobManager says about each step of a snapshot, with the snapshot's id; `weir snapshots explain` shows it. Also the
-//! places between two steps where a test may end it.
+//! Logs each step of a snapshot with the snapshot's id, for `weir snapshots explain` to show. Also defines the fail
+//! points between steps at which a test can end the JobManager.
 
 use weir_types::Code;
 use weir_types::ids::JobId;

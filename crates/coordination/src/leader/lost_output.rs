@@ -1,4 +1,4 @@
-//! Tells the user which rows are lost, and how to write them again.
+//! Builds the message that tells the user which output rows were lost and how to write them again.
 
 use weir_types::Error;
 use weir_types::ids::BarrierId;

@@ -1,14 +1,28 @@
-//! Everything that a leading JobManager decides, as one state machine: [`Core::on`] takes an event and says what is to be done.
+//! All decisions of a leading JobManager, as one state machine. [`Core::on`] takes an event and returns the effects to
+//! execute.
 //!
-//! The JobManager's shell carries that out on the log, the store, storage and TaskManagers; the simulation of whole clusters does
-//! the same on fakes. Each part owns what it knows: [`sessions`] who is there, [`jobs`] and [`attempts`] what goes on, [`restores`]
-//! and [`fallback`] what it goes on from, [`snapshots`] the steps of each one, [`grants`] what it may write, [`sweeps`] and
-//! [`removals`] what goes, [`output`] what is committed of sinks, [`discovery`] which new splits are read, [`policies`] and
-//! [`idleness`] what is due, [`rescales`] and [`verifications`] what users ask for, [`chores`] what is tried until it succeeds.
+//! The JobManager's I/O layer, called the shell, executes the effects on the log, the store, snapshot storage and
+//! TaskManagers. The cluster simulation executes them on fakes. Each module owns its part of the state:
 //!
-//! Invariants: nothing that must survive is shown or acted on before its commit. What follows from a command goes by its reply: the
-//! replicated state may be ahead of what this leader has been told. A snapshot that is under way belongs to one coordinator, whoever
-//! has begun it, and that alone ends it. What is logged or goes into metrics decides nothing.
+//! - [`sessions`] tracks the registered TaskManagers.
+//! - [`jobs`] and [`attempts`] track the active jobs and their attempts.
+//! - [`restores`] and [`fallback`] choose the snapshot that an attempt starts from.
+//! - [`snapshots`] runs the steps of each snapshot, and [`grants`] limits the bytes that it may write.
+//! - [`sweeps`] and [`removals`] delete files and snapshots.
+//! - [`output`] commits the output of sinks.
+//! - [`discovery`] finds new splits.
+//! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
+//! - [`rescales`] and [`verifications`] handle those user requests.
+//! - [`chores`] retries operations until they succeed.
+//!
+//! Invariants:
+//!
+//! - A change that must be durable is neither shown nor acted on before it is committed.
+//! - The consequences of a command are derived from its reply, because the replicated state may be ahead of the replies
+//!   that this leader has received.
+//! - A snapshot in flight belongs to one coordinator, regardless of which leader started it, and only that coordinator
+//!   ends it.
+//! - No decision depends on log messages or metrics.
 
 mod attempts;
 mod chores;

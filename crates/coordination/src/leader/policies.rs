@@ -1,4 +1,4 @@
-//! Retention policies at work: savepoints that nobody keeps any more are deleted, scheduled ones are taken.
+//! Applies retention policies: deletes the savepoints that are no longer retained, and triggers scheduled savepoints.
 
 use std::collections::BTreeMap;
 

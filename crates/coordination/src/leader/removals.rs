@@ -1,8 +1,8 @@
-//! What goes: snapshots that are marked, and files that several of them had shared.
+//! Removes the snapshots that are marked for deletion, and the files that they shared.
 //!
-//! Invariants: a snapshot's manifest goes first, then its files and pins, then its entry. A shared file is deleted after the
-//! entry of its last referrer is gone, and nothing can refer to it any more; then its bytes are given back. What a leader did not
-//! come to, its successor goes on with.
+//! Invariants: a snapshot's manifest is removed first, then its files and pins, and then its catalogue entry. A shared
+//! file is deleted after the entry of the last snapshot that refers to it, when no new reference is possible, and its
+//! bytes are released after that. A new leader finishes the removals that its predecessor left incomplete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

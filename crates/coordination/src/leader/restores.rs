@@ -1,7 +1,10 @@
-//! Restores: those that users want, and the way of every attempt from its snapshot into the log: the snapshot is chosen and read,
-//! the attempt is laid out over it, its sources are made ready, and it is committed.
+//! Handles the restores that users request, and prepares every attempt from its snapshot.
 //!
-//! Invariant: the shell only reads and calls. Which snapshot it is, who gets what of it, and what follows from damage is decided here.
+//! To prepare an attempt, the leader chooses and reads the snapshot, assigns its state and splits to subtasks, prepares
+//! the sources, and commits the attempt to the log.
+//!
+//! Invariant: the I/O layer only reads files and makes calls. This module decides which snapshot is used, how it is
+//! distributed, and how damage is handled.
 
 use weir_types::deployment::{Placement, Restore};
 use weir_types::ids::{Attempt, JobId, SnapshotId};

@@ -1,9 +1,9 @@
-//! Sessions of TaskManagers: registration, silence, what they say.
+//! Manages the sessions of TaskManagers: registration, heartbeat timeouts, and incoming messages.
 //!
-//! Invariant: a TaskManager is lost when its process is gone, or when nothing was heard of it for the heartbeat timeout. A
-//! connection that breaks is neither: subtasks run on, the TaskManager registers again, and what it says that it runs is matched
-//! with what it should run. Whatever may have been lost with the connection is said again, or given up: only a snapshot whose
-//! barriers were under way.
+//! Invariant: a TaskManager is lost only when its process has ended or it has been silent for the heartbeat timeout. A
+//! broken connection does not count as either. The subtasks keep running, the TaskManager registers again, and the
+//! subtasks that it reports are reconciled with those that it should run. Messages that may have been lost with the
+//! connection are sent again. The only work that is aborted instead is a snapshot whose barriers were in flight.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The steps of a snapshot, as its job's coordinator wants them: commits, reader groups, barriers, manifests, notices.
+//! Executes the snapshot steps that a job's coordinator requests: log commits, reader group checkpoints, barriers,
+//! manifests and notifications.
 
 use weir_types::control::{SnapshotOutcome, ToTaskManager, TriggerBarrier};
 use weir_types::ids::{BarrierId, JobId, Nonce, SnapshotId};

@@ -1,7 +1,8 @@
-//! Removing what a snapshot that failed has left.
+//! Removes the files of failed snapshots.
 //!
-//! Invariant: its files are removed, and its bytes are given back, when every TaskManager of its attempt has confirmed that nobody there writes them any
-//! more, or when the time for that has passed; what a TaskManager writes that comes back later still, the collector finds.
+//! Invariant: the files are removed, and their bytes are released, when every TaskManager of the attempt has confirmed
+//! that it has stopped writing them, or after a timeout. The garbage collector finds any files that a TaskManager
+//! writes if it returns even later.
 
 use std::collections::{BTreeMap, BTreeSet};
 

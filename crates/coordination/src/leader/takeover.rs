@@ -1,8 +1,9 @@
-//! Taking over: what an earlier JobManager left behind is finished or aborted, and its jobs go on, in the attempts that run.
+//! Leader failover. A new leader completes or aborts the work that its predecessor left unfinished, and jobs continue
+//! in their running attempts.
 //!
-//! Invariants: a snapshot in flight is never forgotten. If its manifest is there, it is completed; otherwise an abort
-//! marker makes sure that none can appear, and it is aborted. Nobody waits for storage but the next attempt, or the next
-//! snapshot, of the job concerned.
+//! Invariants: a snapshot in flight is never forgotten. If its manifest exists, the snapshot is completed. Otherwise an
+//! abort marker ensures that no manifest can be published, and the snapshot is aborted. Only the next attempt or the
+//! next snapshot of the affected job waits for the storage.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,4 +1,5 @@
-//! The leader without processes: a log that takes every command at once, and everybody else played by the test.
+//! Tests of the leader without processes. The log commits every command immediately, and the test plays all other
+//! components.
 
 mod idleness;
 mod restores;

@@ -1,4 +1,5 @@
-//! One turn of a leader: what it knows while it takes an event, and what comes of that.
+//! The context in which the leader handles one event: the current time, the replicated state, and the resulting
+//! effects.
 
 use weir_types::control::ToTaskManager;
 use weir_types::ids::{JobId, SnapshotId, TaskManagerId, Term};

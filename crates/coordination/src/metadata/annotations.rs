@@ -1,4 +1,4 @@
-//! Changing what people say about snapshots.
+//! Updates the annotations that users attach to snapshots.
 
 use weir_types::annotations::AnnotationChange;
 use weir_types::ids::SnapshotId;

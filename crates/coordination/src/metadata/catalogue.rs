@@ -1,8 +1,7 @@
-//! The catalogue of snapshots, and what it adds up to per job and per quota level, so that admission never has to look
-//! through all of it.
+//! The catalogue of snapshots, with totals per job and per quota level so that admission never has to scan it.
 //!
-//! Invariant: the sums always follow the entries: an entry changes only through [`Catalogue::insert`],
-//! [`Catalogue::get_mut`] and [`Catalogue::remove`]. The sums are derived and never persisted.
+//! Invariant: the totals always match the entries, because an entry changes only through [`Catalogue::insert`],
+//! [`Catalogue::get_mut`] and [`Catalogue::remove`]. The totals are derived and are never persisted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};

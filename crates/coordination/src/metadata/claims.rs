@@ -1,8 +1,13 @@
-//! Who needs a snapshot, and whose it is: jobs that would restart from it, restores in progress, claims.
+//! Tracks the users and the owner of each snapshot: jobs that would restart from it, restores in progress, and claims.
 //!
-//! Invariants: a restore holds its snapshot from the log entry that creates the job until that job has a snapshot of its
-//! own, or ends. A claim is part of that entry: snapshot and charges are the job's from then on, at all levels or not at all.
-//! What anybody holds is neither claimed nor deleted, and nothing is claimed by two jobs that run.
+//! Invariants:
+//!
+//! - A restore holds its snapshot from the log entry that creates the job until the job has a snapshot of its own or
+//!   ends.
+//! - A claim is part of that same entry. It transfers the snapshot and its charges to the job, either at all quota
+//!   levels or at none.
+//! - A snapshot that is held is neither claimed nor deleted.
+//! - No snapshot is claimed by two running jobs.
 
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::quota::{QuotaDimension, QuotaLevel};

@@ -1,8 +1,10 @@
-//! The machines' clocks, as far as the log knows: they are set, and what has happened has happened all the same.
+//! The log's view of wall-clock time, which tolerates clocks that are set forward or back.
 //!
-//! Invariant: whatever a clock says, snapshots stay in the order in which they were taken; and nothing waits until the time has
-//! come that a wrong clock had shown. How often clocks were set back is entered by a command of its own, so that logs of older
-//! builds are read as they were meant.
+//! Invariants: snapshots stay in the order in which they were taken, whatever the clocks show. No operation waits for a
+//! time that a wrong clock showed earlier.
+//!
+//! A separate command records each time that the clocks were set back, so that logs written by older releases keep
+//! their meaning.
 
 use weir_types::time::Millis;
 

@@ -1,4 +1,4 @@
-//! What may be proposed to the replicated state, and what comes back.
+//! The commands that can be proposed to the replicated state, and their replies.
 
 use weir_types::annotations::AnnotationChange;
 use weir_types::deployment::{Placement, SplitAssignment};

@@ -1,7 +1,11 @@
-//! Deleting snapshots: who may be deleted by whom, and the record of what was.
+//! The rules for deleting snapshots, and the record of past deletions.
 //!
-//! Invariants: what a job would restart from, what a restore still needs, and what is under way is never marked, forced or
-//! not; what is pinned, and the last good snapshot of a job, only by force. The entry goes after the files.
+//! Invariants:
+//!
+//! - A snapshot is never marked for deletion, even with force, if a job would restart from it, a restore still needs
+//!   it, or it is in flight.
+//! - A pinned snapshot, or the last good snapshot of a job, is deleted only with force.
+//! - The catalogue entry is removed after the files.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
-//! Making room: a savepoint that is asked for with eviction takes the place of the oldest ones that nobody needs.
+//! Savepoint eviction. A savepoint that is requested with eviction replaces the oldest savepoints that are no longer
+//! needed.
 //!
-//! Invariant: it is one decision. Either as many are marked as the limits want and the savepoint is admitted, or none is.
-//! What only waits for its turn has taken nobody's place.
+//! Invariant: eviction is atomic. Either enough savepoints are marked for deletion to satisfy the limits and the new
+//! savepoint is admitted, or none is marked. A request that is still queued has not evicted anything.
 
 use weir_types::error::Facts;
 use weir_types::ids::SnapshotId;

@@ -1,4 +1,4 @@
-//! A job's history of failures: the newest ones with their root causes, and how many there were.
+//! The failure history of a job: the most recent failures with their root causes, and the total count.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,10 @@
-//! Finding jobs, snapshots and quota levels by what people call them.
+//! Resolves the names and ids by which users refer to jobs, snapshots and quota levels.
 //!
-//! Invariants: a whole id, or a name, means what bears it, whatever else begins so; the beginning of an id means that one only
-//! if it is so long that it was copied; and the id of something that is gone never means something else.
+//! Invariants:
+//!
+//! - An exact id or name takes precedence over any prefix match.
+//! - A prefix of an id matches only if it is long enough that the user must have copied it.
+//! - The id of a deleted object never resolves to another object.
 
 use std::collections::BTreeSet;
 

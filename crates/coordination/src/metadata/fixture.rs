@@ -1,4 +1,4 @@
-//! A state for tests: running jobs, and snapshots of them.
+//! A test fixture for the replicated state, with running jobs and their snapshots.
 
 use weir_types::graph::{JobGraph, JobOptions};
 use weir_types::ids::{Attempt, BarrierId, JobId, Nonce, SnapshotId};

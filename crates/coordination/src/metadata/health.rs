@@ -1,4 +1,4 @@
-//! Whether the checkpoints of a job complete.
+//! Reports whether the checkpoints of a job are completing.
 //!
 //! Health is derived from the catalogue and never stored, so it survives restarts of the job and changes of the leader.
 

@@ -1,7 +1,8 @@
-//! Savepoints of other clusters that become this cluster's own: reserved, copied, and completed like any other.
+//! The replicated state of savepoints that are imported from other clusters. They are reserved, copied and completed
+//! like any other savepoint.
 //!
-//! Invariants: an imported savepoint belongs to no job of this cluster, whatever its manifest says: it stands under an id of
-//! its own, and under that of a job which nobody else can have. Nothing is in the catalogue twice.
+//! Invariants: an imported savepoint belongs to no job of this cluster, regardless of its manifest. It has its own id,
+//! and a placeholder job id that no other job can have. No savepoint is in the catalogue twice.
 
 use weir_types::ids::{Attempt, BarrierId, ClusterId, JobId, Nonce, Parallelism, RequestId, SnapshotId};
 use weir_types::quota::{check_namespace, check_owner, or_default};

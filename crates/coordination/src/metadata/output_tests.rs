@@ -1,4 +1,4 @@
-//! Decisions about output, case by case: where a job may go on from, and when it ends.
+//! Tests of the decisions about output: which snapshots a job may resume from, and when a job ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

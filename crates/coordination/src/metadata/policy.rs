@@ -1,6 +1,8 @@
-//! Retention policies in the replicated state: what they delete, and since when a scheduled savepoint is awaited.
+//! Retention policies in the replicated state: which savepoints they delete, and since when a scheduled savepoint has
+//! been awaited.
 //!
-//! Invariant: a policy deletes completed savepoints only, and none that is pinned, held, or a job's last good one.
+//! Invariant: a policy deletes only completed savepoints, and never one that is pinned, held, or the last good one of
+//! its job.
 
 use std::collections::{BTreeMap, VecDeque};
 

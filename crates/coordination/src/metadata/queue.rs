@@ -1,5 +1,5 @@
-//! The queue of snapshots that wait for a limit on how many may be under way: checkpoints first, then round robin over
-//! jobs.
+//! The queue of snapshots that wait because of a limit on concurrent snapshots. Checkpoints go first, and then jobs
+//! take turns in round-robin order.
 
 use std::collections::BTreeMap;
 

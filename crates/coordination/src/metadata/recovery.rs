@@ -1,6 +1,8 @@
-//! What a job goes on from when it starts anew; what verifications have found, and what was cut off from its sources.
+//! Chooses the snapshot from which a job restarts. Also records verification results, and the snapshots whose positions
+//! are no longer available in their sources.
 //!
-//! Invariants: what is damaged or cut off is never restored; a job that has completed a snapshot never begins from nothing.
+//! Invariants: a snapshot that is damaged, or whose source positions are gone, is never restored. A job that has
+//! completed a snapshot never restarts with empty state.
 
 use weir_types::ids::{Attempt, BarrierId, JobId, SnapshotId};
 use weir_types::snapshot::{SnapshotKind, SnapshotState, Verification, Verifier};

@@ -1,5 +1,7 @@
-//! Requests that were answered, so that a retry is given the same answer and changes nothing: so many of the newest. A snapshot
-//! that has failed is no answer to who wants one: whoever asks again gets another try.
+//! Remembers the replies to a bounded number of recent requests, so that a retried request gets the same reply and
+//! changes nothing.
+//!
+//! A failed snapshot does not count as a reply: repeating its request starts a new snapshot.
 
 use std::collections::BTreeMap;
 

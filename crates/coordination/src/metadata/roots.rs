@@ -1,4 +1,4 @@
-//! Directories below which snapshots lie, and what becomes of the catalogue when one is moved.
+//! The root directories under which snapshots are stored, and the update of the catalogue when a root is moved.
 
 use std::path::Path;
 

@@ -1,9 +1,14 @@
-//! Files that several checkpoints of a job share.
+//! Tracks the files that several checkpoints of a job share.
 //!
-//! Invariants: a file is listed, and charged, from the completion of the checkpoint that wrote it until a command says that
-//! it is gone; it is deleted only after its last referrer has left the catalogue, and then nothing refers to it ever again.
-//! It is charged once at every level that a referrer falls under; when the last one has gone, at that one's levels. So what
-//! a level is charged grows by what is admitted or claimed there, and never because somebody else has deleted something.
+//! Invariants:
+//!
+//! - A file is listed and charged from the completion of the checkpoint that wrote it until a command reports its
+//!   deletion.
+//! - A file is deleted only after the last checkpoint that refers to it has left the catalogue, and no checkpoint
+//!   refers to it afterwards.
+//! - A file is charged once at each quota level that has a checkpoint referring to it. After the last such checkpoint
+//!   is removed, the file stays charged at that checkpoint's levels. The usage of a level therefore grows only through
+//!   admissions and claims at that level, never through a deletion elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 

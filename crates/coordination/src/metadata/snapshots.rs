@@ -1,4 +1,4 @@
-//! The catalogue's part of the state: reservations, completion, abortion, retirement, deletion.
+//! The lifecycle of snapshots in the replicated state: reservation, completion, abort, retirement and deletion.
 
 use std::path::Path;
 

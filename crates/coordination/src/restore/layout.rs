@@ -1,7 +1,8 @@
-//! What an attempt begins with, given the snapshot that it starts from: who reads which split from where, and whose state is taken in.
+//! Computes the starting point of an attempt from its snapshot: which subtask reads each split, from which position,
+//! and which state is restored.
 //!
-//! Invariant: every split that the snapshot has a position in goes on from there, or the attempt does not begin. The only
-//! exceptions are the positions in another job's snapshot that the plan of the restore has discarded.
+//! Invariant: every split that has a position in the snapshot resumes from that position, or the attempt does not
+//! start. The only exceptions are positions in another job's snapshot that the restore plan has discarded.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! What restoring a snapshot into a job does, decided before anything starts: one pure function, whose answer is both
-//! what `--plan` shows and what the restore itself follows.
+//! Plans the restore of a snapshot into a job before anything starts. One pure function produces the plan, which
+//! `--plan` shows and the restore follows.
 //!
-//! Invariant: state is matched by uid and by the ids and types of its columns, never by names. Whatever the snapshot holds
-//! is taken by an operator, or listed as dropped, or the reason of a refusal.
+//! Invariants: state is matched by uid and by the ids and types of its columns, never by name. Each piece of state in
+//! the snapshot is assigned to an operator, is listed as dropped, or causes the restore to be rejected.
 
 mod layout;
 mod sources;

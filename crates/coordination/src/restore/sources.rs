@@ -1,4 +1,5 @@
-//! Sources: where each split goes on, and whether that can still be read.
+//! Plans the restore of sources: the position from which each split resumes, and whether that position is still
+//! readable.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! State tables: whether what a snapshot holds is what an operator keeps.
+//! Checks that the state tables in a snapshot are compatible with those that an operator keeps.
 
 use weir_types::restore::{ColumnChange, OperatorPlan, StateColumn, StateTable, TablePlan};
 use weir_types::snapshot::{OperatorSnapshot, StateFile};

@@ -1,4 +1,4 @@
-//! Every row of the plan of a restore.
+//! Tests of every kind of entry in a restore plan.
 
 use std::collections::BTreeMap;
 

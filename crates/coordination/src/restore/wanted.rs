@@ -1,4 +1,4 @@
-//! A restore that somebody wants, as the catalogue and the cluster know it before the snapshot is read.
+//! Describes a requested restore from the catalogue and the cluster's metadata, before the snapshot is read.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! What is known of all jobs together: which slots are taken, who waits for some, who is due. It is brought up to date job by job, so
-//! that an event costs no look at all of them.
+//! The scheduler's index across all jobs: the occupied slots, the jobs that wait for slots, and the jobs that are due.
+//!
+//! The index is updated one job at a time, so handling an event does not scan all jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! One job as it runs: its newest attempt, the state of each subtask, and what follows when something breaks.
+//! The execution of one job: its latest attempt, the state of each subtask, and the handling of failures.
 
 mod adoption;
 mod cause;

@@ -1,9 +1,11 @@
-//! Which subtask runs where, and what becomes of a job whose subtasks break.
+//! The scheduler, which places subtasks on TaskManagers and decides how a job reacts when its subtasks fail.
 //!
-//! [`Scheduler`] takes events and returns actions. Invariants: a slot runs the subtasks of one attempt; an attempt is
-//! deployed only after everything of the one before has ended, was lost, or has been given up; a job that has ended, or
-//! whose stop is complete, is never deployed again. A new JobManager stops nothing that may go on: see
-//! [`execution::adoption`].
+//! [`Scheduler`] takes events and returns actions. Invariants:
+//!
+//! - A slot runs the subtasks of only one attempt.
+//! - An attempt is deployed only after every subtask of the previous attempt has ended, been lost, or been abandoned.
+//! - A job that has ended, or whose stop has completed, is never deployed again.
+//! - A new leader does not stop subtasks that can continue (see [`execution::adoption`]).
 
 mod agenda;
 mod execution;

@@ -1,8 +1,8 @@
-//! Which subtasks of an attempt depend on each other: those that exchange rows, directly or through others. What breaks in one
-//! region is nothing to the others.
+//! Divides the subtasks of an attempt into regions, which are sets of subtasks that exchange rows directly or
+//! indirectly. A failure in one region does not affect the others.
 //!
-//! Where any exchange spreads rows over all subtasks, these are one region with all that sends to them; subtasks that are joined
-//! one by one, or not at all, are regions of their own.
+//! An exchange that distributes rows to all subtasks puts those subtasks and all of their senders into one region.
+//! Subtasks that are connected only one-to-one, or not at all, form separate regions.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,12 @@
-//! Whether and when a broken job is started again: Flink's restart strategies, without clock and dice. What Flink draws by
-//! lot, the jitter, is derived from job and attempt: it differs between jobs, and is the same on every JobManager.
+//! Decides whether and when a failed job restarts. It implements Flink's restart strategies without reading a clock or
+//! generating random numbers.
 //!
-//! Beyond Flink: a strategy without a limit does not repeat for ever what ends in the same way each time. An attempt that got no
-//! further than the one before waits longer than that had run; one that met an error of the job itself is the last after a few.
+//! The jitter, which is random in Flink, is derived from the job and the attempt. It differs between jobs but is the
+//! same on every JobManager.
+//!
+//! Unlike in Flink, a strategy without a limit does not repeat the same failure forever. If an attempt made no more
+//! progress than the previous one, the restart delay is longer than the time that attempt ran. If an error in the job
+//! itself recurs for a few attempts, the job fails.
 
 use std::collections::VecDeque;
 

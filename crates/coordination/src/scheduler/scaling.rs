@@ -1,5 +1,5 @@
-//! With how many subtasks a job runs: as many as are wanted; fewer while slots are missing, if it may; and more again when
-//! there are slots.
+//! Decides the parallelism of a job. A job runs at its requested parallelism. If it is allowed to, it scales down while
+//! slots are missing, and scales up again when they become available.
 
 use weir_types::ids::{ChainId, Parallelism};
 use weir_types::time::Millis;

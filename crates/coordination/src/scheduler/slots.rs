@@ -1,5 +1,7 @@
-//! Slots and placement. One subtask of every chain shares a slot, so that an attempt needs as many slots as its widest
-//! chain has subtasks; they are spread evenly over the TaskManagers.
+//! Slots and the placement of subtasks.
+//!
+//! A slot is shared by one subtask of each chain, so an attempt needs as many slots as the highest parallelism of its
+//! chains. The slots are spread evenly across the TaskManagers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

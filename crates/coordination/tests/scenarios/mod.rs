@@ -1,6 +1,7 @@
-//! Scenario files: `testdata/<kind>/*.txt` list steps and what each prints. A step is a line that begins with `> `; the lines
-//! behind it are what is expected; empty lines and those that begin with `#` are for people. `UPDATE_SCENARIOS=1` rewrites the
-//! expectations from what is printed.
+//! Replays scenario files (`testdata/<kind>/*.txt`), which list steps and their expected output.
+//!
+//! A step is a line that begins with `> `, and the following lines are its expected output. Empty lines and lines that
+//! begin with `#` are comments. `UPDATE_SCENARIOS=1` replaces the expected output with the actual output.
 
 use std::fmt::Write;
 use std::path::Path;

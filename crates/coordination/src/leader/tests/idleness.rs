@@ -1,4 +1,4 @@
-//! How many checkpoints a job takes to which nothing happens, and what ends that.
+//! Tests how often an idle job takes checkpoints, and which events end its idle period.
 
 use weir_types::control::{FromTaskManager, SubtaskProgress};
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SnapshotTimings, SubtaskSnapshot};

@@ -1,4 +1,4 @@
-//! What the leader lets an attempt begin with.
+//! Tests of the state and the source positions with which the leader starts an attempt.
 
 use weir_types::control::FromTaskManager;
 use weir_types::snapshot::OperatorSnapshot;

@@ -1,4 +1,4 @@
-//! The meaning of final job states and of completed savepoints.
+//! Tests of the guarantees that final job states and completed savepoints give about output.
 
 use weir_types::ids::{Attempt, Nonce, SnapshotId};
 use weir_types::job::Followed;

@@ -1,30 +1,31 @@
-//! Taking over: what a new JobManager makes of a job that an earlier one has left behind. A TaskManager that comes back after
-//! its connection broke is looked at in the same way: what it runs of the attempt goes on, and what it should run and does not
-//! breaks the attempt.
+//! Adoption, by which a new leader takes over a job from its predecessor.
 //!
-//! Subtasks run on without a JobManager. What TaskManagers say when they register is matched with the attempt and the
-//! placements that were committed: an attempt of which nothing is missing is adopted, and no subtask notices. The log says
-//! how far the earlier JobManager had come, and the registrations say the rest:
+//! A TaskManager that reconnects after a broken connection is handled in the same way. The subtasks of the attempt that
+//! it still runs continue, and a missing subtask fails the attempt.
 //!
-//! | It ended | Committed | Registered | What follows |
+//! Subtasks keep running without a JobManager. The leader compares the registrations of the TaskManagers with the
+//! committed attempt and its placements. If no subtask is missing, it adopts the attempt without any effect on the
+//! subtasks. The log shows how far the previous leader got, and the registrations show the rest:
+//!
+//! | The previous leader ended | Committed | Registered subtasks | Result |
 //! | --- | --- | --- | --- |
-//! | before an attempt was committed | `CREATED`, `RESTARTING` | nothing newer | an attempt, as ever |
-//! | before, or while, it deployed the attempt | `STARTING` | not all of it | broken at once, restart |
-//! | before all subtasks ran, or before that was committed | `STARTING` | all of it | adopted; `RUNNING` when all run |
-//! | while the job ran | `RUNNING` | all of it | adopted |
-//! | while the job ran | `RUNNING` | one of them failed | as if it had failed now |
-//! | while a TaskManager died too | `RUNNING` | not all of it, in time | as if that were lost now |
-//! | before it told drained sources to end, or some of them | `RUNNING` | all drained | adopted; all are told again |
-//! | before the end was committed | `RUNNING` | all finished | `FINISHED` |
-//! | before it told an attempt to stop, or some of it | `RESTARTING` | some of it | cancelled again, then an attempt |
-//! | before it told a cancelled job to stop, or some of it | `CANCELLING` | some of it | cancelled again, then `CANCELLED` |
-//! | before a stop's savepoint was complete | `STOPPING` | all of it | adopted; the coordinator ends the stop |
-//! | after it was complete | `STOPPING` | running | adopted; sources end when they hear of it: `STOPPED` |
-//! | after it was complete, the attempt broken | any other | some of it | cancelled again, then `STOPPED` |
-//! | after the job had ended | ended | some of it | cancelled |
+//! | before it committed an attempt | `CREATED`, `RESTARTING` | none newer | a new attempt, as usual |
+//! | before or while deploying the attempt | `STARTING` | not all | fails at once; restart |
+//! | before all subtasks ran, or before that was committed | `STARTING` | all | adopted; `RUNNING` when all run |
+//! | while the job ran | `RUNNING` | all | adopted |
+//! | while the job ran | `RUNNING` | one has failed | handled as a new failure |
+//! | together with a TaskManager | `RUNNING` | not all in time | handled as a newly lost TaskManager |
+//! | before it told all drained sources to end | `RUNNING` | all drained | adopted; all are told again |
+//! | before it committed the job's end | `RUNNING` | all finished | `FINISHED` |
+//! | before it told all subtasks of an attempt to stop | `RESTARTING` | some | cancelled again; a new attempt |
+//! | before it told all subtasks of a cancelled job to stop | `CANCELLING` | some | cancelled again; `CANCELLED` |
+//! | before a stop's savepoint completed | `STOPPING` | all | adopted; the coordinator ends the stop |
+//! | after that savepoint completed | `STOPPING` | running | adopted; sources end when notified; `STOPPED` |
+//! | after that savepoint completed and the attempt failed | any other | some | cancelled again; `STOPPED` |
+//! | after the job ended | a final state | some | cancelled |
 //!
-//! Invariant: nothing of a later attempt is deployed before what an earlier one may have left has registered, or the time to
-//! do so is over.
+//! Invariant: no subtask of a later attempt is deployed until the TaskManagers that may still run an earlier attempt
+//! have registered, or the time for registration has expired.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,11 @@
-//! Why an attempt has broken, and what follows from it.
+//! Determines the root cause of an attempt's failure, and its consequences.
 //!
-//! When a subtask breaks, so do those that exchange rows with it, and one of these may be heard of first. Invariant: what people
-//! see, and what decides about the next attempt, is what broke first. A subtask that only lost a peer is therefore no answer as long
-//! as others are still ending: the attempt is cancelled at once, but what follows waits, for a moment at most.
+//! When a subtask fails, the subtasks that exchange rows with it fail too, and one of those failures may be reported
+//! first.
+//!
+//! Invariant: the original failure is the one that users see and that determines the next attempt. A subtask that has
+//! only lost a peer is therefore not accepted as the cause while other subtasks are still ending. The attempt is
+//! cancelled immediately, but the decision about a restart waits for a short, bounded time.
 
 use std::collections::BTreeSet;
 

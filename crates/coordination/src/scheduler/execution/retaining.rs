@@ -1,11 +1,12 @@
-//! Subtasks that run on when others of their attempt break: those that nothing connects with what is broken.
+//! Region failover. When subtasks of an attempt fail, the subtasks that are not connected to them keep running.
 //!
-//! The job restarts as ever: the attempt ends, no snapshot is taken, the next attempt is decided and committed. But what is
-//! retained is not cancelled: it occupies its slots, and becomes part of the next attempt, which starts only the others, from the
-//! newest snapshot. Regions exchange nothing, so that each of them is whole, whichever of them went back.
+//! The job restarts as usual: the attempt ends, no snapshot is taken, and the next attempt is planned and committed.
+//! The retained subtasks, however, are not cancelled. They keep their slots and become part of the next attempt, which
+//! starts only the other subtasks, from the latest snapshot. Regions exchange no rows, so each stays consistent
+//! regardless of which ones were restored.
 //!
-//! Invariant: all subtasks of a region are retained, or none. Whoever wants the job to do anything else than to go on with the same
-//! parallelism ends what is retained first.
+//! Invariants: either all subtasks of a region are retained or none is. Any operation other than continuing at the same
+//! parallelism first cancels the retained subtasks.
 
 use std::collections::BTreeSet;
 
