@@ -1,4 +1,4 @@
-//! Lets Flink answer the cases anew: `cargo xtask flink` runs it.
+//! Regenerates the expected results of the cases with Flink. `cargo xtask flink` runs this program.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,5 @@
-//! Runs scripts in this process and shows what their `print` and `blackhole` tables end as: a quick look at what a query does.
+//! Runs scripts in this process and prints the final contents of their `print` and `blackhole` tables. It is a quick
+//! way to see the result of a query.
 //!
 //! ```text
 //! cargo run --example script -- [-p PARALLELISM] FILE…

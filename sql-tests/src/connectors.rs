@@ -1,5 +1,5 @@
-//! The real connectors, with sources that halt where they are told to, and sinks that keep what `print` and `blackhole`
-//! would show or drop.
+//! Wraps the real connectors for tests. Sources pause at specified positions, and sinks record the rows that `print`
+//! would show and `blackhole` would drop.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

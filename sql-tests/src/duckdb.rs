@@ -1,4 +1,4 @@
-//! DuckDB's command line, which says what the answer is.
+//! Runs the DuckDB command-line client to compute expected results.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

@@ -1,8 +1,8 @@
-//! A script's job, run to its end in this process, through as many attempts as a test wants.
+//! Runs a script's job to completion in this process, across as many attempts as a test specifies.
 //!
-//! All subtasks share one thread. Sources halt where a snapshot is wanted, so that it is taken at the same place in every
-//! run; what is downstream at that moment is in flight, as in any job. What a crash loses, the sinks forget, as sinks do
-//! that commit with snapshots.
+//! All subtasks share one thread. Sources pause where the test requests a snapshot, so the snapshot has the same source
+//! positions in every run. Rows that are downstream at that moment are in flight, as in a real job. After a crash, the
+//! sinks discard their uncommitted output, like sinks that commit with snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,8 +1,9 @@
-//! The Nexmark suite: its statements with everything filled in, and what each query's result must be, computed by
-//! DataFusion in batch over the same events. DataFusion's own parser, planner, functions and operators do that: nothing of
-//! what is tested takes part but the generator, which only makes the input.
+//! The Nexmark suite: its statements with all variables substituted, and the expected result of each query.
 //!
-//! Events have times of their own, a millisecond apart at least, so that nothing that is ordered by time has ties.
+//! DataFusion computes the expected results in batch mode over the same events, with its own parser, planner, functions
+//! and operators. The only code under test that takes part is the generator, which just produces the input.
+//!
+//! Event times are at least one millisecond apart, so ordering by time has no ties.
 
 mod expected;
 

@@ -1,4 +1,4 @@
-//! Rows as texts, to be compared with one another, and what a changelog amounts to.
+//! Formats rows as strings for comparison, and materialises changelogs.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! A file of cases: its declarations, and its questions with their answers.
+//! Parses a case file, which contains declarations, and queries with their expected results.
 
 use std::path::Path;
 

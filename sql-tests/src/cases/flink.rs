@@ -1,4 +1,4 @@
-//! Lets Flink answer the cases anew, and writes its answers into their files. Nothing that Weir gives gets there.
+//! Runs the cases on Flink and writes its results into the case files. Weir's own results are never written there.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Tables without a connector of their own: where their rows lie, and as what they come.
+//! Provides the input for tables that are declared without a connector: the files that hold their rows, and the kind of
+//! changelog in which the rows arrive.
 
 use std::fmt::Write as _;
 use std::path::Path;

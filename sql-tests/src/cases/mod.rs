@@ -1,8 +1,9 @@
-//! Cases in the form of sqllogictest: queries with the results that other engines, or people, have computed for them.
+//! Runs cases in the sqllogictest format: queries with expected results that were computed independently of Weir.
 //!
-//! A table is declared without `WITH`; its rows are the JSON lines of `cases/tables/NAME.jsonl`. How they come is up to the
-//! [`Way`] in which a file's cases are run: as inserts, as changes that are taken back again, as newer and newer versions, in
-//! one subtask or in three, in one go or from a checkpoint. The result must be the same.
+//! A table is declared without `WITH`, and its rows are the JSON lines of `cases/tables/NAME.jsonl`. The [`Way`] in
+//! which a file's cases are run determines how the rows arrive: as inserts, as changes with retractions, or as
+//! successive versions. It also determines whether the job has one subtask or three, and whether it runs straight
+//! through or is restored from a checkpoint. The result must always be the same.
 
 mod file;
 pub mod flink;

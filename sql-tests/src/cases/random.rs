@@ -1,4 +1,4 @@
-//! Random queries in the part of SQL that Weir and DuckDB share, over random rows; all of it follows from a seed.
+//! Generates random rows, and random queries in the subset of SQL that Weir and DuckDB share. A seed determines both.
 
 use std::fmt::Write as _;
 

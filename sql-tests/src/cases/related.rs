@@ -1,5 +1,5 @@
-//! Random queries about several relations, over the tables of [`super::random`]: joins in whatever order, and subqueries that name
-//! the rows around them, wherever they may stand.
+//! Generates random queries over several tables of [`super::random`]: joins in any order, and correlated subqueries in
+//! any position that allows them.
 
 use super::inputs::Noise;
 

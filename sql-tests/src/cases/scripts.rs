@@ -1,4 +1,4 @@
-//! Whole scripts, with the rows that are left in the tables that they write, as Flink has computed them.
+//! Runs whole scripts and compares the final rows of their output tables with those that Flink computed.
 //!
 //! ```text
 //! CREATE TABLE items (id INT) WITH ${items.jsonl};      -- for all scripts of the file
@@ -8,8 +8,9 @@
 //! out [7]
 //! ```
 //!
-//! `${items.jsonl}` stands for the options of a table whose rows are in `cases/tables`, `${out}` for those of one that is written.
-//! Behind `--- about`, DOUBLEs agree in their first digits; `skipif weir` below the name means what it does in the other cases.
+//! `${items.jsonl}` expands to the options of an input table whose rows are in `cases/tables`, and `${out}` to the
+//! options of an output table. After `--- about`, `DOUBLE` values have to agree only in their leading digits.
+//! `skipif weir` below the name marks a script for which Weir gives a different result, as in the other cases.
 
 use std::collections::BTreeMap;
 use std::path::Path;

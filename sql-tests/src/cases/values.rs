@@ -1,4 +1,5 @@
-//! Values as texts that are equal where the values are: JSON, with numbers in one form only.
+//! Converts values to canonical strings, which are equal if the values are equal. The format is JSON with a single
+//! representation for each number.
 
 use std::collections::BTreeMap;
 use std::path::Path;

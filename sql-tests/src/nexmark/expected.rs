@@ -1,4 +1,4 @@
-//! What the result of every query is, in DataFusion's dialect.
+//! The queries, in DataFusion's dialect, that compute the expected result of each Nexmark query.
 
 use super::BASE_TIME_MS;
 

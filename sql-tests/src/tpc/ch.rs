@@ -1,5 +1,8 @@
-//! The CH-benCHmark (Cole and others, "The mixed workload CH-benCHmark", 2011): TPC-H's questions about TPC-C's tables. These have the
-//! columns that the queries read. Two warehouses of ten districts grow with the scale, as a whole one has half a million rows.
+//! The CH-benCHmark (Cole et al., "The mixed workload CH-benCHmark", 2011), which runs the queries of TPC-H on the
+//! tables of TPC-C.
+//!
+//! The tables have only the columns that the queries read. There are always two warehouses of ten districts, and their
+//! size grows with the scale factor, because one full warehouse would have half a million rows.
 
 use super::{Query, Suite, Table};
 use crate::cases::Noise;

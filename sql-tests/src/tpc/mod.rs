@@ -1,7 +1,7 @@
-//! The 22 queries of TPC-H and the 22 of the CH-benCHmark, over tables that change while they are read.
+//! The 22 queries of TPC-H and the 22 queries of the CH-benCHmark, over tables that change while they are read.
 //!
-//! Each table is a file of Debezium's changes. Of twenty rows one comes with a wrong value, which is corrected later, and one is
-//! deleted later.
+//! Each table is a file of Debezium change events. One row in twenty arrives with a wrong value that is corrected
+//! later, and one in twenty is deleted later.
 
 mod ch;
 mod tpch;

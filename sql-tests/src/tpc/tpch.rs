@@ -1,5 +1,7 @@
-//! TPC-H, of the Transaction Processing Performance Council. Rows and queries are those of the crate `tpchgen`; parameters are those
-//! that the specification validates with, but for queries 17, 18, 20 and 21, which would have no rows in tables so small.
+//! TPC-H, a benchmark of the Transaction Processing Performance Council.
+//!
+//! The rows and queries come from the `tpchgen` crate. The queries use the specification's validation parameters,
+//! except for queries 17, 18, 20 and 21, which would return no rows on tables this small.
 
 use std::fmt::Display;
 

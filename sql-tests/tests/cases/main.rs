@@ -1,4 +1,4 @@
-//! What a query gives, as other engines have answered it, whatever way its input comes.
+//! Compares query results with those of other engines, for every way in which the input can arrive.
 
 #![expect(clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 

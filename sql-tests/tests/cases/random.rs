@@ -1,5 +1,5 @@
-//! Random queries, answered by Weir and by DuckDB. `WEIR_RANDOM_QUERIES` says how many of each kind, `WEIR_RANDOM_SEED` from which
-//! seed on.
+//! Compares the results of random queries in Weir and DuckDB. `WEIR_RANDOM_QUERIES` sets the number of queries of each
+//! kind, and `WEIR_RANDOM_SEED` sets the first seed.
 
 use weir_sql_tests::cases::{Asked, Exactness, Input, Run, Way, random, related, same};
 use weir_sql_tests::duckdb::DuckDb;

@@ -1,4 +1,4 @@
-//! Jobs with more state than their TaskManagers have memory, across real processes.
+//! Tests, with real processes, of jobs whose state is larger than the memory of their TaskManagers.
 
 use std::collections::BTreeMap;
 

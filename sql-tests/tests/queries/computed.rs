@@ -1,5 +1,7 @@
-//! Constructs that no Nexmark query has, over the events of the suite: results equal what DataFusion computes of the same events
-//! in batch, also through a crash, a stop and changes of the parallelism.
+//! Tests of SQL constructs that no Nexmark query uses, on the Nexmark events.
+//!
+//! The results must equal those that DataFusion computes in batch mode, including after a crash, a stop and changes of
+//! parallelism.
 
 use std::sync::Arc;
 

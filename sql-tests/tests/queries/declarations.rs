@@ -1,4 +1,4 @@
-//! Declarations that Flink accepts, from the script to its rows. Expected rows are computed by hand.
+//! End-to-end tests of declarations that Flink accepts. The expected rows are written out in the tests.
 
 use weir_sql_tests::job::{Leg, run};
 

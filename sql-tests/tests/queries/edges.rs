@@ -1,5 +1,5 @@
-//! Results at the edges: aggregates of no rows, the limits of BIGINT, empty results and rows, and keys of different types.
-//! Expected rows are computed by hand.
+//! Tests of edge cases: aggregates of no rows, the limits of `BIGINT`, empty results and rows, and keys of different
+//! types. The expected rows are written out in the tests.
 
 use crate::scripts::{Files, rows};
 

@@ -1,4 +1,4 @@
-//! The first row of each key by event time: it comes once, whatever comes later.
+//! Tests that the first row of each key by event time is emitted once and is never updated by later rows.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Tables of connector `datagen`: the same rows whatever breaks, and however many subtasks make them.
+//! Tests that a `datagen` table produces the same rows regardless of failures and parallelism.
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{Int64Type, TimestampMillisecondType};

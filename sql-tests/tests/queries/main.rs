@@ -1,4 +1,4 @@
-//! Scripts from text to result: in one process, and across processes that are killed.
+//! End-to-end tests of SQL scripts, both in one process and across processes that are killed.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 

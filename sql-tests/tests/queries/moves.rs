@@ -1,5 +1,7 @@
-//! Rows that move between keys, behind operators that are keyed by different columns: whatever comes first, the result is that of a
-//! plain computation. Every case is drawn from a seed, which a failure names.
+//! Tests of rows whose key changes, downstream of operators that are keyed by different columns.
+//!
+//! The result must equal a naive computation for any arrival order. Each case is generated from a seed, which a failure
+//! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

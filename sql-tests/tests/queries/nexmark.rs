@@ -1,5 +1,7 @@
-//! Every Nexmark query against an independent computation: from beginning to end, and with checkpoints, a crash and a stop
-//! in between, each time at another parallelism; and so again with hardly any memory for state.
+//! Compares every Nexmark query with an independent computation.
+//!
+//! Each query runs straight through, and also with checkpoints, a crash and a stop, each followed by a change of
+//! parallelism. It then runs in that way again with almost no memory for state.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};

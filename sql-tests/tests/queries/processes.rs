@@ -1,5 +1,7 @@
-//! Nexmark queries across real processes: checkpoints, a kill −9, a stop with a savepoint, and a restore at another
-//! parallelism in between; what committed readers see at the end amounts to an independent computation.
+//! Runs Nexmark queries on real processes, with checkpoints, a `kill -9`, a stop with a savepoint, and a restore at a
+//! different parallelism.
+//!
+//! The final committed output must equal an independent computation.
 
 use std::io::Cursor;
 use std::path::Path;

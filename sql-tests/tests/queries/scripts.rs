@@ -1,4 +1,4 @@
-//! What tests of small scripts share: tables in temporary files, and the rows of a query as text.
+//! Helpers for tests of small scripts: tables in temporary files, and query results as strings.
 
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use weir_sql_tests::job::{Leg, run};

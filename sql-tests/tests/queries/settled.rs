@@ -1,4 +1,5 @@
-//! Results that cannot be computed, or are too wide, only on the way: nobody is to see them, and no job ends for them.
+//! Tests of intermediate results that cannot be computed or are too wide. They must not appear in the output or fail
+//! the job.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! Rows that a script gives itself, elements as rows, and lookups, from text to result.
+//! End-to-end tests of `VALUES`, `UNNEST`, lookup joins and other query constructs.
 
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;

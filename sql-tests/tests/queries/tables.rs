@@ -1,4 +1,5 @@
-//! Tables of files, in and out: changes that are read are taken back, and what is written to partitions is read from them.
+//! Tests of file tables as sources and sinks. Updates and deletes in the input retract results, and rows that are
+//! written to partitions can be read back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,5 +1,7 @@
-//! TPC-H and the CH-benCHmark over tables that change: the answers are DuckDB's over what is left in the end, and no query costs
-//! more than a few rows between operators for each change that it reads.
+//! Runs TPC-H and the CH-benCHmark over changing tables.
+//!
+//! The results must equal DuckDB's results on the final tables. For each input change, a query may pass only a few rows
+//! between operators.
 
 use std::path::Path;
 

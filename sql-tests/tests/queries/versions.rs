@@ -1,4 +1,4 @@
-//! Joins with the version that a table had at a row's time. Tables, queries and results are those of Flink's own tests of temporal
+//! Tests of event-time temporal joins. The tables, queries and results are those of Flink's own tests of temporal
 //! joins.
 
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Rows that are updated and deleted although a column has a new value each time it is computed. Expected rows are computed by hand.
+//! Tests of updates and deletes of rows that have a non-deterministic column. The expected rows are written out in the
+//! tests.
 
 use weir_sql_tests::job::{Leg, run};
 

@@ -1,4 +1,4 @@
-//! `CURRENT_WATERMARK`: a row is behind it exactly if it is late, however the job runs.
+//! Tests that a row is older than `CURRENT_WATERMARK` if and only if it is late, however the job is run.
 
 use std::fmt::Write as _;
 use std::path::Path;

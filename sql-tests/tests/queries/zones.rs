@@ -1,4 +1,4 @@
-//! Windows over instants follow the clocks of the session's time zone, through a crash too.
+//! Tests that windows over instants follow the session's time zone, including after a crash.
 
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::rows::texts;

@@ -1,4 +1,4 @@
-//! The memory that an operator reports is close to what it has allocated.
+//! Tests that the memory that an operator reports is close to the memory that it has allocated.
 
 use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::operator::{Collector, Progress};

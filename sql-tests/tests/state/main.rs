@@ -1,6 +1,7 @@
-//! Single stateful operators, planned from SQL and driven step by step: spilling, restores, and the memory and disk that they take.
+//! Tests of single stateful operators that are planned from SQL and driven step by step. They cover spilling, restores,
+//! and the use of memory and disk.
 //!
-//! These tests have a program of their own because they count allocations.
+//! These tests are a separate binary because they count allocations.
 
 #![expect(clippy::expect_used, clippy::panic, reason = "helpers of tests fail them by panicking")]
 

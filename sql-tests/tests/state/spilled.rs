@@ -1,5 +1,7 @@
-//! Every operator that keeps state by key emits the same with a disk as without: step by step, over random rows, watermarks and a clock
-//! that is moved by hand. So does one that is restored from any checkpoint of the one that spills, at once or lazily.
+//! Tests that every keyed operator emits the same output with and without spilling.
+//!
+//! The outputs are compared step by step, with random rows, watermarks and a manually advanced clock. An operator that
+//! is restored, eagerly or lazily, from any checkpoint of the spilling operator must also emit the same output.
 
 use std::sync::Arc;
 
