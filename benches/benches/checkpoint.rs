@@ -1,9 +1,12 @@
-//! Incremental checkpoints of a window aggregate (`COUNT(*)` per BIGINT key, one window) against the share of its keys that
-//! has changed since the checkpoint before: how long nothing is processed meanwhile, how long writing takes, and how much
-//! is written. Through the operator, its state tables and the writer of runs, as a subtask would; no barriers, no grants.
+//! Benchmarks incremental checkpoints of a window aggregate (`COUNT(*)` per `BIGINT` key, in one window) for different
+//! fractions of changed keys.
 //!
-//! `cargo bench -p weir-benches --bench checkpoint` prints a table. `WEIR_BENCH_DIR` says where files go (default: the
-//! system's temporary directory), `WEIR_BENCH_KEYS` how many keys there are (default: `1000000,5000000`).
+//! It measures the pause in processing, the write time and the bytes written. It uses the operator, its state tables
+//! and the run writer as a subtask would, but without barriers or grants.
+//!
+//! `cargo bench -p weir-benches --bench checkpoint` prints a table. `WEIR_BENCH_DIR` sets the directory for the files
+//! (default: the system's temporary directory), and `WEIR_BENCH_KEYS` sets the numbers of keys (default:
+//! `1000000,5000000`).
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,5 +1,5 @@
-//! How fast files of each format are read by way of the connector, and those of JSON written; beside the readers of the crates
-//! `arrow-avro` and `parquet`, and the writer of `arrow-json`.
+//! Benchmarks the connector's reading of files in each format, and its writing of JSON. The baselines are the readers
+//! of `arrow-avro` and `parquet`, and the writer of `arrow-json`.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,6 +1,8 @@
-//! The updating aggregate alone: nanoseconds per bid of what Nexmark's q15 (one group), q16 (a group per channel) and q17 (a
-//! group per auction) keep, without a source, an exchange or a sink. Keys are drawn as the generator draws them; 4 million
-//! bids into an empty table, in batches of 8,192. Also ARRAY_AGG of one group, which is returned with each batch.
+//! Benchmarks the updating aggregate in nanoseconds per bid, without a source, an exchange or a sink.
+//!
+//! The cases are the aggregates of Nexmark q15 (one group), q16 (one group per channel) and q17 (one group per
+//! auction). Keys have the same distribution as in the generator. Each case inserts 4 million bids into an empty table,
+//! in batches of 8,192. Another case measures `ARRAY_AGG` of a single group, whose array is emitted with each batch.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

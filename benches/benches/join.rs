@@ -1,8 +1,11 @@
-//! Joins whose cost must follow their results, each at three sizes, without a source, an exchange or a sink.
+//! Benchmarks joins whose cost must be proportional to their output. Each case runs at three sizes, without a source,
+//! an exchange or a sink.
 //!
-//! - `interval`, `band`: so many rows on each side without a key, each of which has a few partners;
-//! - `keyed`: an equality and a range over ten partners, as in Nexmark's q4, where no index is worth its cost;
-//! - `crossing`: so many rows are compared with one value, which then moves a thousand times, past one row each time.
+//! - `interval` and `band` join the given number of rows on each side without a key. Each row has a few matches.
+//! - `keyed` has an equality and a range over ten candidate rows, as in Nexmark q4. An index is not worth its cost
+//!   here.
+//! - `crossing` compares the given number of rows with one value, which then changes a thousand times and passes one
+//!   row each time.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

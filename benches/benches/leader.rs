@@ -1,5 +1,6 @@
-//! What a leading JobManager's decisions cost as the number of jobs, and of a job's operators, grows: the leader's core and the
-//! replicated state, with a log, storage and TaskManagers that do at once what they are told.
+//! Benchmarks the decisions of a leading JobManager as the number of jobs and the number of operators per job grow.
+//!
+//! It runs the leader's core and the replicated state, with a log, storage and TaskManagers that respond immediately.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

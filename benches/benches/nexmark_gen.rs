@@ -1,5 +1,5 @@
-//! The Nexmark generator alone: events a second by what a scan reads. Throughput counts event numbers passed, whether or
-//! not they became rows.
+//! Benchmarks the Nexmark generator in events per second, for different scans. Throughput counts all event numbers that
+//! the generator passes, whether or not they become rows.
 
 #![expect(clippy::expect_used, reason = "a benchmark that fails may panic")]
 

@@ -1,5 +1,7 @@
-//! MATCH_RECOGNIZE per row, without a source, an exchange or a sink: with conditions about a row alone, about the row before it, and about
-//! the sum so far; rows of few keys and of many.
+//! Benchmarks `MATCH_RECOGNIZE` per row, without a source, an exchange or a sink.
+//!
+//! The conditions refer to the current row, to the previous row, or to the running sum. Each case runs with few keys
+//! and with many.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

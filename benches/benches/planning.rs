@@ -1,4 +1,5 @@
-//! What a script of many INSERTs costs until its job can be submitted: each of them is an aggregate of its own, at three sizes.
+//! Benchmarks the planning of a script with many `INSERT` statements, at three sizes. Each statement has its own
+//! aggregate.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,7 +1,9 @@
-//! What the replicated log costs on this machine: durable proposals per second on a group of one and of three, one after the
-//! other and many at once. The difference is what group commit gains: proposals that wait for the disk share its next sync.
-//! Members of three reach each other through memory, and sync to one disk, so that this is the log without the network;
-//! `recovery --scenario commands-group` measures whole JobManagers over gRPC.
+//! Benchmarks the replicated log in durable proposals per second, for groups of one and of three members.
+//!
+//! Proposals are made both sequentially and concurrently. The difference shows the gain from group commit, in which
+//! proposals that wait for the disk share its next sync. The three members communicate through memory and sync to the
+//! same disk, so the result excludes the network. `recovery --scenario commands-group` measures whole JobManagers over
+//! gRPC.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

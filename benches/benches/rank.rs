@@ -1,9 +1,10 @@
-//! Top-N and deduplication alone: nanoseconds per bid, without a source, an exchange or a sink. Bids come in batches of 8,192, as
-//! an exchange passes them on, and are spread as Nexmark's are: half of them go to the auction of the moment, the others to the
-//! last hundred; three quarters come from the bidder of the moment.
+//! Benchmarks Top-N and deduplication in nanoseconds per bid, without a source, an exchange or a sink.
 //!
-//! `last` keeps the last bid per bidder and auction (Nexmark q18), `top` the ten highest per auction with their ranks (q19), each
-//! over 2 million bids from an empty state.
+//! Bids arrive in batches of 8,192, as from an exchange, and have Nexmark's distribution. Half of them are for the
+//! current hot auction and the rest for the last hundred auctions. Three quarters come from the current hot bidder.
+//!
+//! `last` keeps the last bid per bidder and auction (Nexmark q18). `top` keeps the ten highest bids per auction with
+//! their ranks (q19). Each case processes 2 million bids, starting from empty state.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

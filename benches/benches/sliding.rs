@@ -1,10 +1,12 @@
-//! What must not cost more per row the further frames and windows reach back: each at three lengths, without a source, an exchange or a
-//! sink.
+//! Benchmarks operators whose cost per row must not grow with the length of their frames or windows. Each case runs at
+//! three lengths, without a source, an exchange or a sink.
 //!
-//! - `hop`: `COUNT(*)` of ten rows per second in windows that slide by a second;
-//! - `over`: one aggregate over so many rows before each row of one key;
-//! - `updates`: one row comes among so many of a key, and goes again, where each has the sum of its neighbours beside it;
-//! - `array`: `ARRAY_AGG` of one group that grows, in batches of 8,192 rows. Every batch emits the whole array, which nobody reads here.
+//! - `hop` computes `COUNT(*)` over ten rows per second, in windows that slide by one second.
+//! - `over` computes one aggregate over the given number of preceding rows, for a single key.
+//! - `updates` inserts and then deletes one row among the given number of rows of a key. Each row's result is the sum
+//!   of its neighbours.
+//! - `array` computes `ARRAY_AGG` of one growing group, in batches of 8,192 rows. Every batch emits the whole array,
+//!   which the benchmark does not read.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,5 +1,7 @@
-//! State of one million BIGINT keys with a count each: key hashing and look-up per row, the synchronous part of a snapshot
-//! (handles only), the asynchronous part (sort, compress, write, sync), and reading it back.
+//! Benchmarks a state table of one million `BIGINT` keys with one count each.
+//!
+//! It measures key hashing and lookup per row, the synchronous part of a snapshot (which copies only handles), the
+//! asynchronous part (sort, compress, write and sync), and reading the snapshot back.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,6 +1,8 @@
-//! What the stream store costs on this machine: building and walking blocks in memory; appending to an embedded store,
-//! fsynced; reading back; a producer with ever more partitions; a checkpoint beside ever more savepoints.
-//! `stream-store/examples/throughput.rs` puts the same beside the disk's own rate, over gRPC too.
+//! Benchmarks the stream store.
+//!
+//! The cases are building and iterating blocks in memory, fsynced appends to an embedded store, reads, a producer with
+//! a growing number of partitions, and a checkpoint with a growing number of savepoints.
+//! `stream-store/examples/throughput.rs` compares the store with the disk's raw rate, including over gRPC.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

@@ -1,5 +1,7 @@
-//! The window aggregate alone: nanoseconds per row of `COUNT(*)` per BIGINT key and 10-second window, without a source,
-//! an exchange or a sink. Batches of 8,192 rows; every window has 100 batches; the firing of windows is included.
+//! Benchmarks the window aggregate in nanoseconds per row, without a source, an exchange or a sink.
+//!
+//! The query is `COUNT(*)` per `BIGINT` key and 10-second window. Each window has 100 batches of 8,192 rows, and the
+//! time includes firing the windows.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that fails may panic")]
 

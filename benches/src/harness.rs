@@ -1,4 +1,4 @@
-//! How a harness runs: whatever way it ends, the clusters that it has started are stopped and their directories removed.
+//! Runs a harness, and stops its clusters and removes their directories however the harness ends.
 
 use std::future::Future;
 use std::path::Path;

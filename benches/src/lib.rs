@@ -1,4 +1,4 @@
-//! What the harnesses share: how they run and end, what the kernel says about their processes, and where figures go.
+//! Code that the harnesses share: startup and cleanup, process statistics from the kernel, and result files.
 
 pub mod harness;
 pub mod measure;

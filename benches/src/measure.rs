@@ -1,4 +1,4 @@
-//! What the kernel says about processes and directories, and what is said about many figures.
+//! Reads the resource usage of processes and the size of directories, and computes summary statistics.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Another engine, which runs already and is given the same scripts.
+//! Runs the same scripts on another engine for comparison. That engine must already be running.
 
 use std::path::Path;
 use std::process::Command;

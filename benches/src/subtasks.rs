@@ -1,4 +1,4 @@
-//! The counters of a TaskManager's subtasks, as they are at the moment of asking.
+//! Fetches the current counters of a TaskManager's subtasks.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

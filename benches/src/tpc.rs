@@ -1,5 +1,6 @@
-//! TPC-H and the CH-benCHmark over tables that change, on clusters of real processes that are fresh for every run: what each query
-//! costs at several scales. `benches/README.md` says how to read it.
+//! Measures each query of TPC-H and the CH-benCHmark over changing tables, at several scale factors.
+//!
+//! Every run uses a new cluster of real processes. `benches/README.md` explains the output.
 
 use std::path::Path;
 use std::process::ExitCode;

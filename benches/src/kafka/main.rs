@@ -1,7 +1,8 @@
-//! The Kafka harness: jobs between the topics of a real Kafka, beside another engine that runs the same scripts.
+//! The Kafka harness, which runs jobs between topics of a real Kafka cluster and compares them with another engine that
+//! runs the same scripts.
 //!
-//! Prints what reading and copying JSON cost, how long a killed TaskManager keeps new rows from being committed, and what many partitions
-//! take of memory. Build with `--release` first, and run `.ci/servers`.
+//! It prints the cost of reading and copying JSON, the delay in committing new rows after a TaskManager is killed, and
+//! the memory used for many partitions. Build with `--release` and run `.ci/servers` first.
 
 mod recovery;
 mod throughput;

@@ -1,4 +1,5 @@
-//! The time from `kill -9` of a TaskManager until committed readers see rows that came after it, of every partition that the job reads.
+//! Measures the time from the `kill -9` of a TaskManager until readers of committed output see newer rows from every
+//! input partition.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What it costs a TaskManager to read a topic of Nexmark's bids, and to copy it.
+//! Measures the cost for a TaskManager of reading a topic of Nexmark bids, and of copying it.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Flink's figures, to compare with: of runs beside Weir's, or a Markdown table with a row per query, as people write them down.
+//! Provides Flink's results for comparison, either from runs alongside Weir's or from a Markdown table with one row per
+//! query.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! The Nexmark harness: whole jobs on clusters of real processes, fresh for every run.
+//! The Nexmark harness, which runs whole jobs on clusters of real processes. Every run uses a new cluster.
 //!
-//! Prints, per query, the medians of events, seconds, events per second, CPU seconds of the TaskManagers and peak memory
-//! of each process, and writes every run to a JSON file that `--compare` reads. Build with `--release` first.
+//! For each query, it prints the medians of the event count, the elapsed seconds, the events per second, the CPU
+//! seconds of the TaskManagers, and the peak memory of each process. It also writes every run to a JSON file that
+//! `--compare` reads. Build with `--release` first.
 
 mod flink;
 mod run;

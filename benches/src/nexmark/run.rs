@@ -1,4 +1,4 @@
-//! One run of one query.
+//! Runs and measures one Nexmark query once.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

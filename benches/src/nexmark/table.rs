@@ -1,4 +1,4 @@
-//! Figures for people.
+//! Formats Nexmark results as a table.
 
 use weir_benches::measure::median;
 

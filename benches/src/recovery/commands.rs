@@ -1,4 +1,5 @@
-//! Many commands through the client API: how fast the JobManagers take them, and what starting costs afterwards.
+//! Sends many commands through the client API, and measures the throughput of the JobManagers and their startup cost
+//! afterwards.
 
 use std::path::Path;
 use std::sync::Arc;

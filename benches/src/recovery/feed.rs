@@ -1,7 +1,7 @@
-//! The input: a row for each key before the job is measured, then a steady flow of rows from this process.
+//! Produces the job's input: one row per key before the measurement, and then a steady flow of rows from this process.
 //!
-//! Every other row of the flow belongs to a window of the present, whose result the job puts out at once; the others change
-//! what it keeps for a window that never ends, so that its state has all keys and every checkpoint has something to write.
+//! Half of the rows in the flow belong to a current window, whose result the job emits immediately. The other half
+//! update a window that never ends, so that the state contains all keys and every checkpoint has changes to write.
 
 use std::fmt::Write;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The job that loses processes: a count per key whose state has every key, over rows that keep coming, with plain sinks.
+//! The job whose processes are killed. It counts rows per key over a continuous input, keeps every key in its state,
+//! and has non-transactional sinks.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Processes killed under a running job, and how long it takes until nobody notices any more.
+//! Kills processes while a job is running, and measures the time until the job has fully recovered.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

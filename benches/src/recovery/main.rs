@@ -1,7 +1,7 @@
-//! The recovery harness: processes of real clusters are killed under a running job, and what that costs is measured from
-//! outside: by reading the job's output as any consumer does, and by asking the JobManagers as any client does.
+//! The recovery harness, which kills processes of a real cluster while a job is running.
 //!
-//! Prints medians, and writes every run to a JSON file. Build with `--release` first.
+//! It measures the effect from outside, by reading the job's output like any consumer and by querying the JobManagers
+//! like any client. It prints medians and writes every run to a JSON file. Build with `--release` first.
 
 mod commands;
 mod feed;

@@ -1,4 +1,4 @@
-//! What a run has measured, and how it is shown.
+//! The measurements of one run, and their formatting.
 
 use serde::{Deserialize, Serialize};
 use weir_benches::measure::median;

@@ -1,4 +1,4 @@
-//! What comes out of the job, read from its streams as any consumer would, with the time at which it came.
+//! Reads the job's output streams like any consumer, and records the arrival time of each row.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

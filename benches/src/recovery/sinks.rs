@@ -1,7 +1,8 @@
-//! The same job with a plain sink and with one that commits with the checkpoint, as fast as it goes, in turn.
+//! Compares the maximum throughput of one job with a non-transactional sink and with a sink that commits on
+//! checkpoints. The two variants run alternately.
 //!
-//! What counts is how fast rows arrive in the stream, commits included, from the first tenth of them to the last: neither the
-//! start of the job nor its end, which waits for a last commit, is a matter of throughput.
+//! The measure is the rate at which rows arrive in the stream, including commits, from the first tenth of the rows to
+//! the last. This excludes the start of the job and its end, which waits for a final commit.
 
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,13 @@
-//! What a savepoint costs a running job: its own rate, the job's rows a second before, meanwhile and after, the part in
-//! which nothing is processed, and how long a restore takes. One job at full load on a cluster of real processes, which keeps a
-//! count for each of so many keys in one long window. Restored from its last savepoint and left in peace, it is saved again, beside
-//! what the disk itself takes in the same minute.
+//! Measures the cost of a savepoint for a running job.
 //!
-//! The TaskManagers are asked for their counters every 25 ms, at `/subtasks`, which tells them as they are at that moment. A
-//! savepoint lasts from when its reservation is committed until its completion is, by the JobManager's clock; rows in between
-//! are interpolated between the two samples on either side.
+//! The results are the savepoint's write rate, the job's rows per second before, during and after it, the pause in
+//! processing, and the restore time. One job runs at full load on a cluster of real processes, and keeps a count for
+//! each of a given number of keys in one long window. The job is then restored from its last savepoint and saved again
+//! without load, and that rate is compared with the disk's raw rate in the same minute.
+//!
+//! The harness reads the current counters of the TaskManagers from `/subtasks` every 25 ms. A savepoint lasts from the
+//! commit of its reservation to the commit of its completion, by the JobManager's clock. The row counts at those two
+//! instants are interpolated between the adjacent samples.
 
 mod rows;
 

@@ -1,4 +1,4 @@
-//! What a job's subtasks have taken in, sampled finely.
+//! Samples the input row counts of a job's subtasks at short intervals.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,5 +1,5 @@
-//! What state beyond memory costs, on a cluster of real processes: throughput, checkpoints, and the time until a restored job emits.
-//! Build with `--release` first.
+//! Measures jobs whose state exceeds memory, on a cluster of real processes: throughput, checkpoints, and the time
+//! until a restored job emits output. Build with `--release` first.
 
 mod recovery;
 mod throughput;

@@ -1,4 +1,5 @@
-//! A job with many keys, of which a few change: what its checkpoints take, and how long it is silent when it has to be restored.
+//! Measures a job with many keys of which few change: the cost of its checkpoints, and the gap in its output during a
+//! restore.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Jobs that run to their end as fast as they go.
+//! Measures the throughput of bounded jobs that run at full speed.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
