@@ -1,5 +1,7 @@
-//! `cargo xtask dist`: an archive, a `.deb`, an `.rpm` and what the container image is built from, of the same files:
-//! all programs in one, manual pages, completions, a systemd unit, configuration, and the licences of everything that is linked.
+//! `cargo xtask dist`, which builds an archive, a `.deb`, an `.rpm` and the input of the container image.
+//!
+//! All four have the same files: the combined executable, manual pages, shell completions, a systemd unit,
+//! configuration files, and the licences of all linked dependencies.
 
 mod notices;
 

@@ -1,5 +1,5 @@
-//! `cargo xtask`: the project's own commands. They need nothing but a Rust toolchain, and little of it: this crate
-//! stays small because every one of them compiles it first.
+//! `cargo xtask`, the project's own commands. They need only a Rust toolchain. This crate stays small, because every
+//! command compiles it first.
 
 mod dist;
 mod run;

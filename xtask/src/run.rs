@@ -1,5 +1,7 @@
-//! Building and running what cargo alone would not build together: tests that start the workspace's own binaries, and
-//! the quickstart. Binaries are always built first, with the same profile, so that none is stale.
+//! Commands that need more than one cargo invocation, such as the quickstart and the tests that start the workspace's
+//! own binaries.
+//!
+//! The binaries are always built first, with the same profile, so that none is stale.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The licences of everything that Weir's programs are linked from, as these ask for.
+//! Collects the licence notices of all dependencies that are linked into Weir's programs, as those licences require.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

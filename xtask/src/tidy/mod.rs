@@ -1,5 +1,10 @@
-//! What neither rustc nor clippy checks: file headers and sizes, leftovers, who may depend on whom and who may use the network, that the pages that list
-//! error codes and metrics list all of them, that what pages name exists, and that a test ends a process at every fail point.
+//! Checks the project rules that neither rustc nor clippy checks:
+//!
+//! - Files have a header, stay within the size limit, and contain no leftover markers.
+//! - Crates have only the permitted dependencies, and only the permitted code uses the network.
+//! - The pages that list error codes and metrics are complete.
+//! - The paths and links that pages mention exist.
+//! - A test ends a process at every fail point.
 
 mod crates;
 mod network;

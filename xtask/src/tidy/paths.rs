@@ -1,4 +1,5 @@
-//! Whether the paths that pages name exist, and the headings that their links lead to; also the pages that source files name.
+//! Checks that the paths that documentation pages mention exist, as do the headings that they link to and the pages
+//! that source files mention.
 
 use std::collections::{BTreeMap, BTreeSet};
 

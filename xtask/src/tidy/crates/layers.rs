@@ -1,5 +1,8 @@
-//! Crates whose modules are layers: `lib.rs` declares them from the lowest to the highest, and none imports from one that is
-//! declared behind it. So whoever reads a layer needs to know those before it only, and no modules import each other in a circle.
+//! Checks the crates whose modules form layers.
+//!
+//! In such a crate, `lib.rs` declares the modules from the lowest layer to the highest, and no module imports from one
+//! that is declared after it. A reader of one layer therefore needs to know only the earlier layers, and there are no
+//! import cycles.
 
 use super::Source;
 
