@@ -1,4 +1,5 @@
-//! End-to-end tests of declarations that Flink accepts. The expected rows are written out in the tests.
+//! End-to-end tests of declarations that Flink accepts. The expected rows are derived from the queries, not produced by
+//! another engine.
 
 use weir_sql_tests::job::{Leg, run};
 

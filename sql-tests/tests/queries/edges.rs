@@ -1,5 +1,7 @@
 //! Tests of edge cases: aggregates of no rows, the limits of `BIGINT`, empty results and rows, and keys of different
-//! types. The expected rows are written out in the tests.
+//! types.
+//!
+//! The expected rows are derived from the queries, not produced by another engine.
 
 use crate::scripts::{Files, rows};
 

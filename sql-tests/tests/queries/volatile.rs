@@ -1,5 +1,5 @@
-//! Tests of updates and deletes of rows that have a non-deterministic column. The expected rows are written out in the
-//! tests.
+//! Tests of updates and deletes of rows that have a non-deterministic column. The expected rows are derived from the
+//! queries, not produced by another engine.
 
 use weir_sql_tests::job::{Leg, run};
 

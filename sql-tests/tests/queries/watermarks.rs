@@ -1,4 +1,4 @@
-//! Tests that a row is older than `CURRENT_WATERMARK` if and only if it is late, however the job is run.
+//! Tests that a row's time is at or before `CURRENT_WATERMARK` if and only if the row is late, however the job is run.
 
 use std::fmt::Write as _;
 use std::path::Path;

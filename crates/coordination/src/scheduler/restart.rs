@@ -4,9 +4,12 @@
 //! The jitter, which is random in Flink, is derived from the job and the attempt. It differs between jobs but is the
 //! same on every JobManager.
 //!
-//! Unlike in Flink, a strategy without a limit does not repeat the same failure forever. If an attempt made no more
-//! progress than the previous one, the restart delay is longer than the time that attempt ran. If an error in the job
-//! itself recurs for a few attempts, the job fails.
+//! Two rules go beyond Flink. Both apply when consecutive attempts fail with the same error and complete no snapshot:
+//!
+//! - With exponential delay, the delay before jitter is at least as long as the failed attempt ran, up to the
+//!   strategy's maximum delay.
+//! - With fixed or exponential delay and no limit on attempts, the job fails after a few such attempts if the error is
+//!   an internal one.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! Reads a state file block by block, with the access that inspection needs beyond that of a restore.
+//! Reads a state file block by block, optionally decoding only some of its columns. Restores, merges, verification and
+//! inspection all read through it.
 
 use std::fmt;
 use std::sync::Arc;
