@@ -1,4 +1,4 @@
-//! The configuration of a TaskManager, from a file, environment variables and command-line flags.
+//! What a TaskManager can be told, by file, environment and flags.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
