@@ -352,7 +352,7 @@ impl Settings {
         }
         Err(match nearest(key, texts().map(|(known, ..)| *known).chain(spans().map(|(known, ..)| *known))) {
             Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
-            None => error.with_hint("docs/sql/README.md lists the options."),
+            None => error.with_hint("docs/sql/options.md lists the options."),
         })
     }
 }

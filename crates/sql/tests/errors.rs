@@ -103,7 +103,7 @@ INSERT INTO out
   SELECT a,
     nonsense(b) FROM t;
     INVALID_SQL: line 5, column 5: function NONSENSE does not exist
-    hint: docs/sql/README.md lists the functions.
+    hint: docs/sql/functions.md lists the functions.
 INSERT INTO out SELECT a, uper(b) FROM t;
     INVALID_SQL: line 3, column 27: function UPER does not exist
     hint: Did you mean UPPER?

@@ -367,7 +367,7 @@ INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY b RANGE BETWEEN 5 PRECEDING AN
     hint: Order by a timestamp or an integer, or write ROWS.
 INSERT INTO files SELECT a, UPPER(b) OVER (ORDER BY ts) FROM t;
     UNSUPPORTED: line 3, column 29: UPPER with OVER is not supported
-    hint: Aggregates take it, and the window functions of docs/sql/README.md.
+    hint: Aggregates take it, and the window functions of docs/sql/aggregation.md.
 INSERT INTO files SELECT a, LAG(c) OVER (PARTITION BY a) FROM t;
     INVALID_SQL: line 3, column 29: LAG needs an order
     hint: Write LAG(x) OVER (PARTITION BY k ORDER BY ts), or LAG(x, 3, 0) OVER (…).

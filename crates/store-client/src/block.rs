@@ -2,7 +2,7 @@
 //!
 //! A block of the `bytes` format is columnar: fixed-width event times and end positions come first, then all keys, then
 //! all values, each back to back. Reading a record is two loads and a slice, nothing is allocated per record, and all
-//! values of a block are one contiguous slice. `docs/operations/stream-store.md` gives the layout.
+//! values of a block are one contiguous slice. `docs/internals/stream-store-format.md` gives the layout.
 //!
 //! A block in memory has been checked: its checksum, its counts and its positions. Only then does it exist.
 

@@ -1,7 +1,7 @@
 //! Frames: how a block of records lies in a segment file, and how it travels to readers, unchanged.
 //!
 //! A frame's header has a CRC32C of its own and holds the payload's, so that every bit of a frame is covered; the
-//! padding that rounds it up to eight bytes must be zero. `docs/operations/stream-store.md` gives the layout. The producer's
+//! padding that rounds it up to eight bytes must be zero. `docs/internals/stream-store-format.md` gives the layout. The producer's
 //! stamp and the kind are in the header so that recovery, idempotence and transactions need headers only.
 //!
 //! A marker is a frame without records: it says in one partition how a transaction ended.

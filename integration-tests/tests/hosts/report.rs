@@ -31,7 +31,7 @@ pub(crate) fn page(outcome: &Outcome) -> String {
     let mut page = format!(
         "# Chaos test\n\n\
          `cargo xtask soak` starts three JobManagers, three TaskManagers and the stream store with TLS, each in its own container.\n\
-         It injects [faults](../operations/containers.md#faults) while jobs run and are rescaled, and it writes this page if every \
+         It injects [faults](chaos-testing.md#faults) while jobs run and are rescaled, and it writes this page if every \
          check passes.\n\n\
          The run lasted {minutes:.0} minutes on {processors} processors, with seed {seed}. It injected **{faults} faults** of {kinds} \
          kinds in {rounds} rounds, up to three at a time.\n**No row was lost or duplicated in exactly-once output, and no file or \

@@ -89,7 +89,7 @@ fn failed(error: &dyn std::error::Error) -> Error {
     Error::internal("a task of the store failed").with_detail(error.to_string())
 }
 
-/// What a read of one partition found: whole frames as stored, see `docs/operations/stream-store.md`.
+/// What a read of one partition found: whole frames as stored, see `docs/internals/stream-store-format.md`.
 #[derive(Clone, Debug)]
 pub struct Frames {
     /// The frames; empty at the end of the partition, or if all was skipped. The first one holds the offset asked for, not always first.

@@ -168,7 +168,9 @@ impl<'a> Context<'a> {
             ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) => {
                 ("ROLLUP, CUBE and GROUPING SETS here", "They stand in GROUP BY.")
             }
-            _ => return unsupported(self.at, format!("the expression {expr}"), "See docs/sql/README.md for what is."),
+            _ => {
+                return unsupported(self.at, format!("the expression {expr}"), "See docs/sql/functions.md for what is.");
+            }
         };
         unsupported(self.at, what, hint)
     }
@@ -366,7 +368,7 @@ impl<'a> Context<'a> {
             let names = registry().names();
             return Err(match nearest(name, names.into_iter().chain(["count", "sum", "min", "max", "avg"])) {
                 Some(near) => error.with_hint(format!("Did you mean {}?", near.to_uppercase())),
-                None => error.with_hint("docs/sql/README.md lists the functions."),
+                None => error.with_hint("docs/sql/functions.md lists the functions."),
             });
         };
         let given: Vec<DataType> = arguments.iter().map(|argument| argument.data_type.clone()).collect();

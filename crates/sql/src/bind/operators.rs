@@ -38,7 +38,7 @@ impl Context<'_> {
             | BinaryOperator::Gt
             | BinaryOperator::GtEq => self.comparison(left, op, right),
             other => {
-                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/README.md for operators."))
+                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/functions.md for operators."))
             }
         }
     }
@@ -52,7 +52,7 @@ impl Context<'_> {
             UnaryOperator::Minus => self.negate(expr),
             UnaryOperator::Plus => self.number(expr),
             other => {
-                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/README.md for operators."))
+                Err(unsupported(self.at, format!("the operator {other}"), "See docs/sql/functions.md for operators."))
             }
         }
     }
@@ -407,7 +407,7 @@ impl Context<'_> {
                 return Err(unsupported(
                     self.at,
                     format!("the operator {other}"),
-                    "See docs/sql/README.md for operators.",
+                    "See docs/sql/functions.md for operators.",
                 ));
             }
         };

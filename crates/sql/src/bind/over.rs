@@ -64,7 +64,7 @@ impl Context<'_> {
             return Ok(Value::new(collect(OverFunction::Rank(function), window.frame), DataType::Int64, false));
         }
         if !needs_over(name) {
-            let hint = "Aggregates take it, and the window functions of docs/sql/README.md.";
+            let hint = "Aggregates take it, and the window functions of docs/sql/aggregation.md.";
             return Err(unsupported(self.at, format!("{name} with OVER"), hint));
         }
         let what = if name == "NTH_VALUE" { "DISTINCT or FILTER" } else { "DISTINCT, FILTER or a frame" };

@@ -78,7 +78,8 @@ impl DropFunction {
     }
 }
 
-const NO_CODE: &str = "Functions in other languages do not run here; docs/sql/README.md lists those that are built in.";
+const NO_CODE: &str =
+    "Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.";
 
 /// The built-in function of a class.
 fn builtin(class: &str, at: Location) -> Result<&'static str> {

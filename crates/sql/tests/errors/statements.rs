@@ -25,10 +25,10 @@ fn functions_of_users() {
     ]), @r##"
 CREATE FUNCTION f AS 'com.example.MyUdf';
     UNSUPPORTED: line 3, column 22: the function class com.example.MyUdf is not supported (Known classes: com.github.nexmark.flink.udf.CountChar.)
-    hint: Functions in other languages do not run here; docs/sql/README.md lists those that are built in.
+    hint: Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.
 CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE PYTHON;
     UNSUPPORTED: line 3, column 81: a function in another language than JAVA and SCALA is not supported
-    hint: Functions in other languages do not run here; docs/sql/README.md lists those that are built in.
+    hint: Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.
 DROP FUNCTION nothing;
     INVALID_SQL: line 3, column 15: function nothing does not exist
     hint: Only functions that the script has created can be dropped.
