@@ -169,7 +169,7 @@ impl<'a> Context<'a> {
                 ("ROLLUP, CUBE and GROUPING SETS here", "They stand in GROUP BY.")
             }
             _ => {
-                return unsupported(self.at, format!("the expression {expr}"), "See docs/sql/functions.md for what is.");
+                return unsupported(self.at, format!("the expression {expr}"), "See docs/sql/functions.md.");
             }
         };
         unsupported(self.at, what, hint)
