@@ -12,7 +12,7 @@ use weir_types::store::Isolation;
 use weir_types::stream::StreamCut;
 
 use crate::feed::{self, Feed};
-use crate::workloads::{ALL, BACKPRESSURED, Workload};
+use crate::workloads::{ALL, HEAVY, Workload};
 
 /// How long a healed cluster may take until all jobs have gone on and checkpoints cover all of their input: seconds, but on a
 /// machine that others use too.
@@ -31,12 +31,12 @@ pub(crate) struct Work {
 
 impl Work {
     /// Starts the input and submits the jobs, all of which have read something when this returns. Only a long run has
-    /// the backpressured job, because that job occupies the processors.
+    /// the heavy jobs.
     pub(crate) async fn start(hosts: &mut Hosts, is_long: bool) -> Self {
         let feed = Feed::start(hosts).await;
         feed::appended(&store(hosts).await, 1).await;
         let mut jobs = Vec::new();
-        for workload in ALL.iter().chain(is_long.then_some(&BACKPRESSURED)) {
+        for workload in ALL.iter().chain(if is_long { HEAVY } else { &[] }) {
             let script = hosts.write(&format!("{}.sql", workload.name), &workload.script());
             let submitted = hosts.weir_json(&["run", "-d", "-p", "2", &script]).await;
             jobs.push((workload, submitted["id"].as_str().expect("a job id").to_owned()));

@@ -90,7 +90,13 @@ pub(crate) const ALL: &[Workload] = &[
         streams: &["test/podiums"],
         check: podiums,
     },
-    Workload {
+];
+
+/// The jobs that only a long run adds, because they need optimised programs.
+pub(crate) const HEAVY: &[Workload] = &[ARCHIVE, BACKPRESSURED];
+
+/// A job whose state grows to several times the memory.
+const ARCHIVE: Workload = Workload {
         name: "archive",
         // The join keeps every row with 500 bytes of hashes, and finds it again when the job is twice as old.
         script: "
@@ -104,12 +110,11 @@ pub(crate) const ALL: &[Workload] = &[
             FROM readings AS later JOIN hashed ON later.id / 2 = hashed.id;",
         streams: &["test/archive"],
         check: archive,
-    },
-];
+};
 
 /// A job whose generator is always faster than the operator after its exchange, which hashes 64 KB for every row. It counts the
 /// generated rows before and after that exchange.
-pub(crate) const BACKPRESSURED: Workload = Workload {
+const BACKPRESSURED: Workload = Workload {
     name: "backpressured",
     script: "
         CREATE TABLE numbers (id BIGINT, k AS MOD(id, 4), arrived AS PROCTIME()) WITH ('connector' = 'datagen',
