@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use weir_net::Security;
-use weir_service::http::Screen;
+use weir_service::http::RequestCheck;
 use weir_service::log::LogConfig;
 use weir_service::units::{ByteSize, TimeSpan};
 use weir_types::quota::{QuotaDefaults, QuotaLimits};
@@ -44,8 +44,8 @@ pub struct HttpConfig {
 }
 
 impl HttpConfig {
-    pub(crate) fn screen(&self) -> Screen {
-        Screen { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
+    pub(crate) fn request_check(&self) -> RequestCheck {
+        RequestCheck { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
     }
 }
 

@@ -12,7 +12,7 @@ use weir_store_client::StoreClient;
 use weir_types::ids::Term;
 use weir_types::{Error, Result};
 
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::founders::Origin;
 use crate::cluster::members::{self, AddressBook, Streams};
 use crate::cluster::metadata::Machine;
@@ -131,19 +131,26 @@ pub async fn run(
     let (rpc, http): (Listener, Listener) = (rpc.into(), http.into());
     let readiness = Readiness::new();
     let (notice, leader) = leader_handle();
-    let gate = Gate::new(&config, leader.clone())?;
-    let rest = http::router(gate.clone(), leader.clone(), config.http.screen());
-    let rest =
-        tokio::spawn(weir_service::http::serve(http, rest, config.http.screen(), readiness.clone(), shutdown.clone()));
+    let authorizer = Authorizer::new(&config, leader.clone())?;
+    let rest = http::router(authorizer.clone(), leader.clone(), config.http.request_check());
+    let rest = tokio::spawn(weir_service::http::serve(
+        http,
+        rest,
+        config.http.request_check(),
+        readiness.clone(),
+        shutdown.clone(),
+    ));
     let served = async {
         let (node, book) = join_group(&rpc, &config)?;
-        gate.open(node.clone(), shutdown.clone());
+        authorizer.open(node.clone(), shutdown.clone());
         let members = members::Service::new(node.clone(), book.clone(), readiness.clone());
         let planner = Planner::new(node.clone(), StoreClient::connect(&config.store_address)?);
-        let server = tokio::spawn(rpc::serve(rpc, gate.clone(), leader, planner.clone(), members, shutdown.clone()));
+        let server =
+            tokio::spawn(rpc::serve(rpc, authorizer.clone(), leader, planner.clone(), members, shutdown.clone()));
         let founders = book.founders.clone();
         tokio::spawn(founders.clone().follow(node.status()));
-        let mut leadership = LeadershipLoop { config, node: node.clone(), book, planner, gate, notice, readiness };
+        let mut leadership =
+            LeadershipLoop { config, node: node.clone(), book, planner, authorizer, notice, readiness };
         let ended = tokio::select! {
             ended = leadership.run(&shutdown) => ended,
             refused = founders.refused(|| node.status().borrow().is_new()) => Err(refused),
@@ -194,7 +201,7 @@ struct LeadershipLoop {
     node: Node<Machine>,
     book: AddressBook,
     planner: Planner,
-    gate: Gate,
+    authorizer: Authorizer,
     notice: LeaderNotice,
     readiness: Readiness,
 }
@@ -255,7 +262,7 @@ impl LeadershipLoop {
     async fn lead(&self, term: Term, leadership: Shutdown) -> Result<()> {
         let (events, inbox) = tokio::sync::mpsc::channel(crate::event::QUEUE_MAX);
         let store = StoreClient::connect(&self.config.store_address)?;
-        let (node, shared) = (self.node.clone(), (self.planner.clone(), self.gate.clone()));
+        let (node, shared) = (self.node.clone(), (self.planner.clone(), self.authorizer.clone()));
         let recovering =
             Leader::take_over(self.config.clone(), term, node, store, events.clone(), shared, leadership.clone());
         let leader = recovering.await?;

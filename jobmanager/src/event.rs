@@ -13,7 +13,7 @@ use weir_types::access::Rights;
 use weir_types::control::{Registration, ToTaskManager};
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 
-use crate::access::Reach;
+use crate::access::AccessScope;
 use crate::snapshots::import::Examined;
 
 /// Events that may wait for the leader; beyond this, whoever brings one waits.
@@ -73,8 +73,8 @@ pub(crate) enum RefusedRestore {
 #[derive(Debug)]
 pub(crate) enum Request {
     Status(Answer<pb::ClusterStatusReply>),
-    Submit(Box<pb::SubmitRequest>, Reach, Answer<pb::SubmitReply>),
-    PlanRestore(Box<pb::SubmitRequest>, Reach, Answer<pb::PlanRestoreReply>),
+    Submit(Box<pb::SubmitRequest>, AccessScope, Answer<pb::SubmitReply>),
+    PlanRestore(Box<pb::SubmitRequest>, AccessScope, Answer<pb::PlanRestoreReply>),
     Jobs(pb::ListJobsRequest, Answer<pb::ListJobsReply>),
     Job(pb::JobRequest, Answer<pb::JobDetail>),
     /// Subscribes to changes of a job; the number only says that something has changed.

@@ -10,15 +10,15 @@ use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use weir_access::{Subject, Visit, calls};
+use weir_access::{CallContext, Subject, calls};
 use weir_net::Peer;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::shapes;
-use weir_service::http::{HttpError, Screen};
+use weir_service::http::{HttpError, RequestCheck};
 use weir_types::Error;
 use weir_types::quota::QuotaLimits;
 
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::event::{Event, Request};
 use crate::handle::LeaderHandle;
 use crate::rpc::ask;
@@ -26,8 +26,8 @@ use crate::rpc::ask;
 type Reply = Result<axum::Json<Value>, HttpError>;
 
 /// Every route, and the call of the gRPC service that it is one of: the same people may make it.
-pub(crate) fn router(gate: Gate, leader: LeaderHandle, screen: Screen) -> Router {
-    let api = Arc::new(Api { gate, leader, screen });
+pub(crate) fn router(authorizer: Authorizer, leader: LeaderHandle, request_check: RequestCheck) -> Router {
+    let api = Arc::new(Api { authorizer, leader, request_check });
     let as_call =
         |name, route: MethodRouter<Arc<Api>>| route.route_layer(from_fn_with_state((api.clone(), name), admit));
     Router::new()
@@ -44,12 +44,12 @@ pub(crate) fn router(gate: Gate, leader: LeaderHandle, screen: Screen) -> Router
 }
 
 struct Api {
-    gate: Gate,
+    authorizer: Authorizer,
     leader: LeaderHandle,
-    screen: Screen,
+    request_check: RequestCheck,
 }
 
-/// Gives a request its [`Visit`], before its body is read.
+/// Gives a request its [`CallContext`], before its body is read.
 async fn admit(
     State((api, name)): State<(Arc<Api>, &'static str)>,
     request: axum::extract::Request,
@@ -58,18 +58,18 @@ async fn admit(
     let (mut head, body) = request.into_parts();
     let call = calls::find(calls::CLIENT, name).ok_or_else(|| Error::internal(format!("there is no call {name}")))?;
     let peer = Peer::of(&head.extensions)?;
-    let visit = weir_access::admit(&api.gate, call, peer, &head.headers).await?;
-    if let Err(error) = api.screen.check(peer, &head.method, &head.headers) {
+    let call_context = weir_access::admit(&api.authorizer, call, peer, &head.headers).await?;
+    if let Err(error) = api.request_check.check(peer, &head.method, &head.headers) {
         let subject = Subject { target: head.uri.path().to_owned(), ..Subject::default() };
-        return Err(api.gate.refuse(&visit, &subject, error).await.into());
+        return Err(api.authorizer.refuse(&call_context, &subject, error).await.into());
     }
-    head.extensions.insert(visit);
+    head.extensions.insert(call_context);
     Ok(next.run(axum::extract::Request::from_parts(head, body)).await)
 }
 
-async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
+async fn overview(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
     let status = ask(&api.leader, |to| Event::Request(Request::Status(to))).await?;
-    let jobs = api.gate.jobs(&visit, pb::ListJobsRequest::default()).await?.jobs;
+    let jobs = api.authorizer.jobs(&call_context, pb::ListJobsRequest::default()).await?.jobs;
     let mut states = serde_json::Map::new();
     for job in &jobs {
         let count = states.entry(job.state().as_str_name()).or_insert(json!(0));
@@ -91,14 +91,18 @@ async fn overview(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit
     })))
 }
 
-async fn jobs(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
-    let reply = api.gate.jobs(&visit, pb::ListJobsRequest::default()).await?;
+async fn jobs(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
+    let reply = api.authorizer.jobs(&call_context, pb::ListJobsRequest::default()).await?;
     Ok(axum::Json(json!({ "jobs": reply.jobs.iter().map(shapes::job).collect::<Vec<_>>() })))
 }
 
-async fn job(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>, Path(job): Path<String>) -> Reply {
+async fn job(
+    State(api): State<Arc<Api>>,
+    Extension(call_context): Extension<CallContext>,
+    Path(job): Path<String>,
+) -> Reply {
     let wanted = pb::JobRequest { job, ..Default::default() };
-    let detail = api.gate.ask(&visit, wanted, Request::Job).await?;
+    let detail = api.authorizer.ask(&call_context, wanted, Request::Job).await?;
     let mut value = detail.summary.as_ref().map(shapes::job).unwrap_or_default();
     value["chains"] = detail.chains.iter().map(shapes::chain).collect();
     value["rows_in"] = json!(detail.rows_in);
@@ -125,7 +129,7 @@ struct Savepoint {
 
 async fn savepoint(
     State(api): State<Arc<Api>>,
-    Extension(visit): Extension<Visit>,
+    Extension(call_context): Extension<CallContext>,
     Path(job): Path<String>,
     body: Bytes,
 ) -> Reply {
@@ -145,12 +149,12 @@ async fn savepoint(
         name,
         ..Default::default()
     };
-    let taken = api.gate.ask(&visit, wanted, Request::Trigger).await?;
+    let taken = api.authorizer.ask(&call_context, wanted, Request::Trigger).await?;
     Ok(axum::Json(shapes::snapshot(&taken)))
 }
 
-async fn quotas(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
-    let reply = api.gate.quotas(&visit, pb::ListQuotasRequest::default()).await?;
+async fn quotas(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
+    let reply = api.authorizer.quotas(&call_context, pb::ListQuotasRequest::default()).await?;
     Ok(axum::Json(json!({ "quotas": reply.quotas.iter().map(quota_json).collect::<Vec<_>>() })))
 }
 
@@ -184,37 +188,37 @@ fn quota_json(quota: &pb::Quota) -> Value {
 
 async fn checkpoints(
     State(api): State<Arc<Api>>,
-    Extension(visit): Extension<Visit>,
+    Extension(call_context): Extension<CallContext>,
     Path(job): Path<String>,
 ) -> Reply {
     let wanted = pb::ListSnapshotsRequest { job: Some(job), ..Default::default() };
-    list(&api.gate, &visit, wanted).await
+    list(&api.authorizer, &call_context, wanted).await
 }
 
-async fn snapshots(State(api): State<Arc<Api>>, Extension(visit): Extension<Visit>) -> Reply {
-    list(&api.gate, &visit, pb::ListSnapshotsRequest::default()).await
+async fn snapshots(State(api): State<Arc<Api>>, Extension(call_context): Extension<CallContext>) -> Reply {
+    list(&api.authorizer, &call_context, pb::ListSnapshotsRequest::default()).await
 }
 
-async fn list(gate: &Gate, visit: &Visit, wanted: pb::ListSnapshotsRequest) -> Reply {
-    let reply = gate.snapshots(visit, wanted).await?;
+async fn list(authorizer: &Authorizer, call_context: &CallContext, wanted: pb::ListSnapshotsRequest) -> Reply {
+    let reply = authorizer.snapshots(call_context, wanted).await?;
     Ok(axum::Json(json!({ "snapshots": reply.snapshots.iter().map(shapes::snapshot).collect::<Vec<_>>() })))
 }
 
 async fn snapshot(
     State(api): State<Arc<Api>>,
-    Extension(visit): Extension<Visit>,
+    Extension(call_context): Extension<CallContext>,
     Path(snapshot): Path<String>,
 ) -> Reply {
-    let snapshot = api.gate.ask(&visit, named(snapshot), Request::Snapshot).await?;
+    let snapshot = api.authorizer.ask(&call_context, named(snapshot), Request::Snapshot).await?;
     Ok(axum::Json(shapes::snapshot(&snapshot)))
 }
 
 async fn explanation(
     State(api): State<Arc<Api>>,
-    Extension(visit): Extension<Visit>,
+    Extension(call_context): Extension<CallContext>,
     Path(snapshot): Path<String>,
 ) -> Reply {
-    let explanation = api.gate.ask(&visit, named(snapshot), Request::Explain).await?;
+    let explanation = api.authorizer.ask(&call_context, named(snapshot), Request::Explain).await?;
     Ok(axum::Json(explanation_json(&explanation)))
 }
 

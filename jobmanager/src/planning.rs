@@ -21,13 +21,13 @@ use weir_types::restart::RestartStrategy;
 use weir_types::restore::RestorePlan;
 use weir_types::{Code, Error, Result};
 
-use crate::access::Reach;
+use crate::access::AccessScope;
 use crate::cluster::metadata::{Machine, now};
+use crate::planning_queue::PlanningQueue;
 use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore};
 use crate::tables::{output, sources};
-use crate::turns::Turns;
 
 /// Longest script that is planned.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +39,7 @@ const STORE_PATIENCE: Duration = Duration::from_secs(5);
 /// Plans scripts, a few at a time.
 #[derive(Clone)]
 pub(crate) struct Planner {
-    turns: Turns,
+    turns: PlanningQueue,
     /// It knows what is declared for all scripts.
     node: Node<Machine>,
     /// It says how large streams are.
@@ -50,7 +50,7 @@ pub(crate) struct Planner {
 
 impl Planner {
     pub(crate) fn new(node: Node<Machine>, store: StoreClient) -> Self {
-        Self { turns: Turns::new(), node, store, ahead: Arc::default() }
+        Self { turns: PlanningQueue::new(), node, store, ahead: Arc::default() }
     }
 
     /// The log that it knows.
@@ -69,7 +69,7 @@ impl Planner {
     }
 
     /// Plans a script with the options of a request; a second time if the sizes of tables have a say.
-    pub(crate) async fn plan(&self, request: &pb::SubmitRequest, reach: &Reach) -> Result<Planned> {
+    pub(crate) async fn plan(&self, request: &pb::SubmitRequest, reach: &AccessScope) -> Result<Planned> {
         if let Some(planned) = self.take(&request.request_id) {
             return Ok(planned);
         }
@@ -85,7 +85,7 @@ impl Planner {
     /// The plan of a request's script that a snapshot fits best, of which that of a new job is one.
     async fn fitted(
         &self,
-        held: &restore::Held,
+        held: &restore::OpenedSnapshot,
         request: &pb::SubmitRequest,
         mut anew: (Planned, JobGraph),
         uid_aliases: UidAliases,
@@ -109,7 +109,7 @@ impl Planner {
     /// Returns the snapshot's uids for the tables of `graph` whose brokers or topics were edited.
     async fn uid_aliases(
         &self,
-        held: &restore::Held,
+        held: &restore::OpenedSnapshot,
         request: &pb::SubmitRequest,
         job: &JobId,
         graph: &JobGraph,
@@ -205,7 +205,7 @@ pub(crate) async fn new_job(
     store: &StoreClient,
     node: &Node<Machine>,
     request_id: RequestId,
-    (request, reach): (pb::SubmitRequest, Reach),
+    (request, reach): (pb::SubmitRequest, AccessScope),
     restoring: Option<(Restoring, Roots)>,
     ended: &BTreeSet<JobId>,
 ) -> Result<(NewJob, Vec<String>), Unprepared> {
@@ -276,7 +276,7 @@ pub(crate) async fn plan_restore(
     planner: &Planner,
     store: &StoreClient,
     node: &Node<Machine>,
-    (request, reach): (&pb::SubmitRequest, &Reach),
+    (request, reach): (&pb::SubmitRequest, &AccessScope),
     (restoring, roots): (Restoring, Roots),
     ended: &BTreeSet<JobId>,
 ) -> Result<RestorePlan, Unprepared> {
@@ -298,7 +298,7 @@ pub(crate) async fn plan_restore(
 async fn judged(
     node: &Node<Machine>,
     restoring: Restoring,
-    (request, reach): (&pb::SubmitRequest, &Reach),
+    (request, reach): (&pb::SubmitRequest, &AccessScope),
     planned: &Planned,
     graph: &JobGraph,
 ) -> Result<Restoring> {
@@ -321,7 +321,11 @@ async fn judged(
 }
 
 /// The job that a script asks for, under a new id.
-async fn script(planner: &Planner, request: &pb::SubmitRequest, reach: &Reach) -> Result<(JobId, Planned, JobGraph)> {
+async fn script(
+    planner: &Planner,
+    request: &pb::SubmitRequest,
+    reach: &AccessScope,
+) -> Result<(JobId, Planned, JobGraph)> {
     let mut planned = planner.plan(request, reach).await?;
     if planned.jobs > 1 && request.job_index.is_none() {
         let what =

@@ -19,7 +19,7 @@ use weir_types::Result;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::Barrier;
 
-use crate::rows::Written;
+use crate::rows::TableOutput;
 
 /// Rows per batch of a source: small, so that barriers come between many batches.
 pub(crate) const BATCH_ROWS: usize = 512;
@@ -93,11 +93,11 @@ impl Observed {
     }
 
     /// What was written to each table.
-    pub(crate) fn written(&self) -> BTreeMap<String, Written> {
+    pub(crate) fn written(&self) -> BTreeMap<String, TableOutput> {
         let state = self.lock();
         let tables = state.tables.iter().map(|(name, (schema, pieces))| {
             let batches = pieces.iter().map(|piece| piece.batch.clone()).collect();
-            (name.clone(), Written { schema: Arc::clone(schema), batches })
+            (name.clone(), TableOutput { schema: Arc::clone(schema), batches })
         });
         tables.collect()
     }

@@ -36,7 +36,7 @@ use weir_types::time::Millis;
 use weir_types::{Code, Error, Result};
 
 use crate::connectors::{BATCH_ROWS, Observed};
-use crate::rows::Written;
+use crate::rows::TableOutput;
 
 const CHANNEL_BYTES: usize = 1 << 20;
 /// How often to look whether a subtask has failed while something else is waited for.
@@ -97,7 +97,7 @@ impl Leg {
 /// What a script's job has written to its `print` and `blackhole` tables.
 #[derive(Clone, Debug)]
 pub struct Output {
-    tables: BTreeMap<String, Written>,
+    tables: BTreeMap<String, TableOutput>,
     /// Of its last attempt.
     pub work: Work,
 }
@@ -113,7 +113,7 @@ pub struct Work {
 
 impl Output {
     /// All tables, by name.
-    pub fn tables(&self) -> impl Iterator<Item = (&str, &Written)> {
+    pub fn tables(&self) -> impl Iterator<Item = (&str, &TableOutput)> {
         self.tables.iter().map(|(name, written)| (name.as_str(), written))
     }
 
@@ -121,7 +121,7 @@ impl Output {
     ///
     /// # Errors
     /// `NOT_FOUND` if the job has no such table.
-    pub fn table(&self, name: &str) -> Result<&Written> {
+    pub fn table(&self, name: &str) -> Result<&TableOutput> {
         self.tables.get(name).ok_or_else(|| Error::not_found(format!("the job writes no table {name} that is kept")))
     }
 }
@@ -207,7 +207,7 @@ impl Job {
         self.attempt = self.attempt.next();
         self.drained.clear();
         self.observed.roll_back(self.committed().map(|mark| mark.barrier));
-        self.settle(self.committed(), Some(self.attempt))?;
+        self.resolve_output(self.committed(), Some(self.attempt))?;
         let deployment = self.deployment(leg.parallelism)?;
         self.observed.begin(0);
         let disk = SpillDisk::new(self.snapshots.path(), u64::MAX);
@@ -231,7 +231,7 @@ impl Job {
         }
         let end = CommitMark { writers: self.attempt.into(), barrier: END_OF_INPUT };
         let commit = if matches!(leg.end, End::Input) { Some(end) } else { self.committed() };
-        self.settle(commit, Some(self.attempt.next()))
+        self.resolve_output(commit, Some(self.attempt.next()))
     }
 
     /// Up to where output is committed.
@@ -323,7 +323,7 @@ impl Job {
         }
         let mark = CommitMark { writers: self.attempt.into(), barrier: self.barrier };
         self.completed = Some(Completed { mark: mark.clone(), directory, operators });
-        self.settle(Some(mark), None)?;
+        self.resolve_output(Some(mark), None)?;
         job.tell(Control::Outcome { barrier: self.barrier, failure: None }).await;
         Ok(snapshot)
     }
@@ -342,14 +342,14 @@ impl Job {
 
     /// What the JobManager decides about files: commits what was prepared up to a mark, and gives up what attempts `below` have
     /// left beside that.
-    fn settle(&self, commit: Option<CommitMark>, below: Option<Attempt>) -> Result<()> {
+    fn resolve_output(&self, commit: Option<CommitMark>, below: Option<Attempt>) -> Result<()> {
         let settlement = Settlement { commit, below: below.map(Into::into) };
         for sink in CommittedSink::of(&self.graph) {
             if sink.table.kind != filesystem::KIND {
                 continue;
             }
             let directory = filesystem::path(&sink.table)?;
-            parts::settle(Path::new(directory), &file_family(&self.id, &sink.uid), sink.chain, &settlement)
+            parts::resolve_output(Path::new(directory), &file_family(&self.id, &sink.uid), sink.chain, &settlement)
                 .map_err(|error| Error::io(format!("files in {directory} cannot be settled"), &error))?;
         }
         Ok(())

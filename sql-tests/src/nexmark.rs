@@ -30,7 +30,7 @@ pub use expected::{Expected, QUERIES, Query, Times};
 use crate::rows::{cast_to, failed};
 
 /// The statements that declare the tables.
-pub const TABLES: &str = include_str!("../nexmark/tables.sql");
+pub const TABLES: &str = include_str!("../../benches/nexmark/tables.sql");
 
 /// 2015-07-15, the event time at which the generator begins by itself.
 pub const BASE_TIME_MS: u64 = 1_436_918_400_000;

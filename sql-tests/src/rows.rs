@@ -15,7 +15,7 @@ pub type Rows = BTreeMap<String, i64>;
 
 /// What a job has written to one table.
 #[derive(Clone, Debug)]
-pub struct Written {
+pub struct TableOutput {
     /// The table's columns.
     pub schema: SchemaRef,
     /// In the order in which they were written; those of one subtask are in its order.
@@ -23,16 +23,16 @@ pub struct Written {
 }
 
 /// Where a row is: its batch and its place there.
-type Place = (usize, usize);
+type RowPosition = (usize, usize);
 
-impl Written {
+impl TableOutput {
     /// The rows that are left when every change is made, changes being matched by the whole row: `-U` and `-D` take back what
     /// they name.
     ///
     /// # Errors
     /// `INTERNAL` naming a row that was taken back more often than it was there.
     pub fn folded(&self) -> Result<RecordBatch> {
-        let mut rows: BTreeMap<String, (i64, Place)> = BTreeMap::new();
+        let mut rows: BTreeMap<String, (i64, RowPosition)> = BTreeMap::new();
         for (number, batch) in self.batches.iter().enumerate() {
             for (row, text) in texts(&batch.rows)?.into_iter().enumerate() {
                 let (count, _) = rows.entry(text).or_insert((0, (number, row)));
@@ -53,7 +53,7 @@ impl Written {
     pub fn upserted(&self, key: &[&str]) -> Result<RecordBatch> {
         let columns =
             key.iter().map(|name| self.schema.index_of(name)).collect::<Result<Vec<_>, _>>().map_err(failed)?;
-        let mut rows: BTreeMap<String, Place> = BTreeMap::new();
+        let mut rows: BTreeMap<String, RowPosition> = BTreeMap::new();
         for (number, batch) in self.batches.iter().enumerate() {
             let keys = texts(&batch.rows.project(&columns).map_err(failed)?)?;
             for (row, key) in keys.into_iter().enumerate() {
@@ -75,9 +75,9 @@ impl Written {
         self.rows(rows.into_values())
     }
 
-    fn rows(&self, places: impl Iterator<Item = Place>) -> Result<RecordBatch> {
+    fn rows(&self, places: impl Iterator<Item = RowPosition>) -> Result<RecordBatch> {
         let batches: Vec<&RecordBatch> = self.batches.iter().map(|batch| &batch.rows).collect();
-        let places: Vec<Place> = places.collect();
+        let places: Vec<RowPosition> = places.collect();
         if places.is_empty() {
             return Ok(RecordBatch::new_empty(std::sync::Arc::clone(&self.schema)));
         }
@@ -206,13 +206,13 @@ mod tests {
 
     use super::*;
 
-    fn written(changes: &[(RowOp, &str, i64)]) -> Written {
+    fn written(changes: &[(RowOp, &str, i64)]) -> TableOutput {
         let keys: StringArray = changes.iter().map(|(_, key, _)| Some(*key)).collect();
         let values: Int64Array = changes.iter().map(|(_, _, value)| Some(*value)).collect();
         let rows = RecordBatch::try_from_iter([("k", Arc::new(keys) as ArrayRef), ("v", Arc::new(values) as ArrayRef)])
             .unwrap();
         let ops: Vec<u8> = changes.iter().map(|(op, ..)| *op as u8).collect();
-        Written { schema: rows.schema(), batches: vec![Batch { rows, ops: Some(ScalarBuffer::from(ops)) }] }
+        TableOutput { schema: rows.schema(), batches: vec![Batch { rows, ops: Some(ScalarBuffer::from(ops)) }] }
     }
 
     #[test]

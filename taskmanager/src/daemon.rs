@@ -131,11 +131,11 @@ pub async fn run(
     let readiness = Readiness::new();
     // Exchanges and metrics outlive the control loop, which stops subtasks in order.
     let servers = Shutdown::new();
-    let screen = config.http.screen();
+    let request_check = config.http.request_check();
     let http = weir_service::http::serve(
         listeners.http,
-        screen.for_monitors(telemetry.routes()),
-        screen,
+        request_check.for_monitors(telemetry.routes()),
+        request_check,
         readiness.clone(),
         servers.clone(),
     );
@@ -184,7 +184,7 @@ pub async fn run(
     let control = async {
         agent.run(stop).await;
         // Subtasks that have finished may have last rows on their way to others.
-        let _late = tokio::time::timeout(SETTLE_TIMEOUT, sending.settled()).await;
+        let _late = tokio::time::timeout(SETTLE_TIMEOUT, sending.drained()).await;
     };
     let failed = supervise(control, exchanges, http, &stopping, &servers).await;
     failed.map_or(Ok(()), Err)

@@ -74,7 +74,7 @@ impl Editor {
         let mut text = String::new();
         loop {
             let prompt = Prompt::from(if text.is_empty() { "weir> " } else { "    > " });
-            let mut known = Known { names: &self.names, before: &text, typed: String::new() };
+            let mut known = SqlCompleter { names: &self.names, before: &text, typed: String::new() };
             let line = match read_line(&mut self.context, &mut self.keys, prompt, &mut known) {
                 Ok(Some(line)) => line,
                 Ok(None) => return Ok(Line::End),
@@ -108,7 +108,7 @@ fn read_line(
     context: &mut Context,
     keys: &mut Keys<Stdin>,
     prompt: Prompt,
-    known: &mut Known<'_>,
+    known: &mut SqlCompleter<'_>,
 ) -> std::io::Result<Option<String>> {
     let out = std::io::stdout().into_raw_mode()?;
     let mut editor = liner::Editor::new(out, prompt, Some(Box::new(paint::painted)), context)?;
@@ -152,7 +152,7 @@ fn words(text: &str) -> Vec<(usize, usize)> {
 }
 
 /// Completes the word before the cursor.
-struct Known<'n> {
+struct SqlCompleter<'n> {
     names: &'n Names,
     /// The lines before this one.
     before: &'n str,
@@ -160,7 +160,7 @@ struct Known<'n> {
     typed: String,
 }
 
-impl Completer for Known<'_> {
+impl Completer for SqlCompleter<'_> {
     fn completions(&mut self, start: &str) -> Vec<String> {
         let (begun, found) = complete::complete(&format!("{}{}", self.before, self.typed), self.names);
         // The editor puts a completion in place of the last word, which may be less than what was completed.
@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn a_completion_takes_the_place_of_the_last_word_alone() {
         let names = Names { options: ["scan.bounded.mode".to_owned()].into(), ..Names::default() };
-        let mut known = Known { names: &names, before: "CREATE TABLE t (a INT)\n", typed: "WITH ('scan.bo".to_owned() };
+        let mut known =
+            SqlCompleter { names: &names, before: "CREATE TABLE t (a INT)\n", typed: "WITH ('scan.bo".to_owned() };
         assert_eq!(known.completions("bo"), ["bounded.mode"]);
         assert_eq!(words("a.bc = 'ä_1'"), [(0, 1), (2, 4), (8, 11)]);
         assert_eq!(words("a.b 'c.d-e"), [(0, 1), (2, 3), (5, 10)]);

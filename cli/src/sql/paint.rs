@@ -4,7 +4,7 @@ use super::complete::keywords;
 
 /// What a part is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum TokenClass {
     Keyword,
     /// In quotes, also while they are open.
     Text,
@@ -14,36 +14,36 @@ enum Part {
 
 /// A text with its colours.
 pub(super) fn painted(text: &str) -> String {
-    let paint = |(part, text): (Part, &str)| match part {
-        Part::Keyword => format!("\x1b[1;34m{text}\x1b[0m"),
-        Part::Text => format!("\x1b[32m{text}\x1b[0m"),
-        Part::Comment => format!("\x1b[2m{text}\x1b[0m"),
-        Part::Other => text.to_owned(),
+    let paint = |(part, text): (TokenClass, &str)| match part {
+        TokenClass::Keyword => format!("\x1b[1;34m{text}\x1b[0m"),
+        TokenClass::Text => format!("\x1b[32m{text}\x1b[0m"),
+        TokenClass::Comment => format!("\x1b[2m{text}\x1b[0m"),
+        TokenClass::Other => text.to_owned(),
     };
     parts(text).into_iter().map(paint).collect()
 }
 
 /// All of a text, in parts.
-fn parts(text: &str) -> Vec<(Part, &str)> {
+fn parts(text: &str) -> Vec<(TokenClass, &str)> {
     let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
     let mut parts = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let until = |end: Option<usize>| end.unwrap_or(rest.len());
         let (part, length) = if rest.starts_with("--") || rest.starts_with("//") {
-            (Part::Comment, until(rest.find('\n')))
+            (TokenClass::Comment, until(rest.find('\n')))
         } else if let Some(inner) = rest.strip_prefix("/*") {
-            (Part::Comment, until(inner.find("*/").map(|end| end + 4)))
+            (TokenClass::Comment, until(inner.find("*/").map(|end| end + 4)))
         } else if matches!(first, '\'' | '"' | '`') {
-            (Part::Text, until(rest[1..].find(first).map(|end| end + 2)))
+            (TokenClass::Text, until(rest[1..].find(first).map(|end| end + 2)))
         } else if is_letter(first) {
             let length = until(rest.find(|letter| !is_letter(letter)));
             let is_keyword = keywords().any(|keyword| keyword.eq_ignore_ascii_case(&rest[..length]));
-            (if is_keyword { Part::Keyword } else { Part::Other }, length)
+            (if is_keyword { TokenClass::Keyword } else { TokenClass::Other }, length)
         } else {
             let is_plain = |letter: char| !is_letter(letter) && !matches!(letter, '\'' | '"' | '`' | '-' | '/');
             let length = until(rest.find(|letter| !is_plain(letter)));
-            (Part::Other, length.max(first.len_utf8()))
+            (TokenClass::Other, length.max(first.len_utf8()))
         };
         parts.push((part, &rest[..length]));
         rest = &rest[length..];
@@ -61,8 +61,8 @@ mod tests {
         let found = parts(text);
         assert_eq!(found.iter().map(|(_, part)| *part).collect::<String>(), text);
         let of = |wanted| found.iter().filter(|(part, _)| *part == wanted).map(|(_, text)| *text).collect::<Vec<_>>();
-        assert_eq!(of(Part::Keyword), ["select", "FROM"]);
-        assert_eq!(of(Part::Text), ["'from'", "`ä`", "'open; select"]);
-        assert_eq!(of(Part::Comment), ["-- where", "/* x */"]);
+        assert_eq!(of(TokenClass::Keyword), ["select", "FROM"]);
+        assert_eq!(of(TokenClass::Text), ["'from'", "`ä`", "'open; select"]);
+        assert_eq!(of(TokenClass::Comment), ["-- where", "/* x */"]);
     }
 }

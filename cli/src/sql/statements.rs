@@ -29,8 +29,8 @@ pub(crate) fn split(script: &str) -> Vec<Statement<'_>> {
     };
     for part in Parts::of(script) {
         match part {
-            Part::Word(word) => set.take(word),
-            Part::Semicolon(at) => {
+            Lexeme::Word(word) => set.take(word),
+            Lexeme::Semicolon(at) => {
                 if set.goes_on() {
                     continue;
                 }
@@ -46,8 +46,8 @@ pub(crate) fn split(script: &str) -> Vec<Statement<'_>> {
 /// The words that a statement begins with, in capitals.
 pub(crate) fn words(statement: &str, count: usize) -> Vec<String> {
     let words = Parts::of(statement).filter_map(|part| match part {
-        Part::Word(word) => Some(word.to_uppercase()),
-        Part::Semicolon(_) => None,
+        Lexeme::Word(word) => Some(word.to_uppercase()),
+        Lexeme::Semicolon(_) => None,
     });
     words.take(count).collect()
 }
@@ -80,7 +80,7 @@ impl Set {
     }
 }
 
-enum Part<'t> {
+enum Lexeme<'t> {
     /// Letters and digits outside of quotes and comments.
     Word(&'t str),
     /// At this place of the text.
@@ -100,9 +100,9 @@ impl<'t> Parts<'t> {
 }
 
 impl<'t> Iterator for Parts<'t> {
-    type Item = Part<'t>;
+    type Item = Lexeme<'t>;
 
-    fn next(&mut self) -> Option<Part<'t>> {
+    fn next(&mut self) -> Option<Lexeme<'t>> {
         loop {
             let rest = &self.text[self.at..];
             let rest = &rest[blank(rest)..];
@@ -110,12 +110,12 @@ impl<'t> Iterator for Parts<'t> {
             let first = rest.chars().next()?;
             if first == ';' {
                 self.at += 1;
-                return Some(Part::Semicolon(self.at - 1));
+                return Some(Lexeme::Semicolon(self.at - 1));
             }
             if is_letter(first) {
                 let word = &rest[..rest.find(|letter| !is_letter(letter)).unwrap_or(rest.len())];
                 self.at += word.len();
-                return Some(Part::Word(word));
+                return Some(Lexeme::Word(word));
             }
             self.at += match first {
                 // A quote within is written twice: as if another text followed.

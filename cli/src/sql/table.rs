@@ -26,13 +26,13 @@ pub(super) struct FinalTable {
     schema: Option<SchemaRef>,
     batches: Vec<RecordBatch>,
     /// Where rows are that are there, by the text of their other columns, oldest first; or how often they are missing.
-    places: HashMap<String, Place>,
+    places: HashMap<String, RowGroup>,
     held: usize,
     there: usize,
 }
 
 #[derive(Debug, Default)]
-struct Place {
+struct RowGroup {
     rows: Vec<StoredRow>,
     missing: usize,
 }
@@ -45,7 +45,7 @@ struct StoredRow {
     volatile: String,
 }
 
-impl Place {
+impl RowGroup {
     /// Removes the row with these volatile values, or else the oldest. Returns whether there was a row.
     fn retract(&mut self, volatile: &str) -> bool {
         if self.rows.is_empty() {

@@ -176,7 +176,7 @@ pub struct Subject {
 
 /// A call that was let in.
 #[derive(Clone, Debug)]
-pub struct Visit {
+pub struct CallContext {
     /// Which one it is.
     pub call: &'static Call,
     /// Who makes it.
@@ -185,7 +185,7 @@ pub struct Visit {
     pub from: IpAddr,
 }
 
-impl Visit {
+impl CallContext {
     /// That of a call to a [`Guarded`](crate::Guarded) service.
     ///
     /// # Errors

@@ -21,14 +21,14 @@ use weir_service::http::bearer;
 use weir_types::access::{AuditRecord, Outcome, Rights, Secret};
 use weir_types::{Code, Error, Result};
 
-use crate::caller::{Caller, Login, Subject, Visit, record};
+use crate::caller::{CallContext, Caller, Login, Subject, record};
 use crate::calls::{self, Call};
 
 /// How often the token of an open call is looked at again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a server knows of tokens, and where its audit goes.
-pub trait Door: Clone + Send + Sync + Unpin + 'static {
+pub trait Authenticator: Clone + Send + Sync + Unpin + 'static {
     /// Makes sure that what is known of a token is not old.
     fn catch_up(&self, token: &Secret) -> impl Future<Output = Result<()>> + Send;
 
@@ -46,28 +46,35 @@ pub trait Door: Clone + Send + Sync + Unpin + 'static {
 ///
 /// # Errors
 /// `UNAUTHENTICATED` and `PERMISSION_DENIED`, which the door is told of; whatever keeps the door from knowing.
-pub async fn admit(door: &impl Door, call: &'static Call, peer: &Peer, headers: &HeaderMap) -> Result<Visit> {
+pub async fn admit(
+    authenticator: &impl Authenticator,
+    call: &'static Call,
+    peer: &Peer,
+    headers: &HeaderMap,
+) -> Result<CallContext> {
     let from = peer.address.ip().to_canonical();
     if !peer.secured {
-        return Ok(Visit { call, caller: Arc::new(Caller::admin("anybody", Login::Open)), from });
+        return Ok(CallContext { call, caller: Arc::new(Caller::admin("anybody", Login::Open)), from });
     }
-    let (caller, error) = match identify(door, peer, headers).await {
+    let (caller, error) = match identify(authenticator, peer, headers).await {
         Ok(caller) => match caller.check_call(call) {
-            Ok(()) => return Ok(Visit { call, caller: Arc::new(caller), from }),
+            Ok(()) => return Ok(CallContext { call, caller: Arc::new(caller), from }),
             Err(error) => (Some(caller), error),
         },
         Err(error) if error.code == Code::Unauthenticated => (None, error),
         Err(error) => return Err(error),
     };
-    door.refused(record(caller.as_ref(), from, call.name, &Subject::default(), Outcome::Refused, &error.message)).await;
+    authenticator
+        .refused(record(caller.as_ref(), from, call.name, &Subject::default(), Outcome::Refused, &error.message))
+        .await;
     Err(error)
 }
 
 /// A token counts before all else: who has one and is an admin here as well gets no more than the token says.
-async fn identify(door: &impl Door, peer: &Peer, headers: &HeaderMap) -> Result<Caller> {
+async fn identify(authenticator: &impl Authenticator, peer: &Peer, headers: &HeaderMap) -> Result<Caller> {
     if let Some(token) = bearer(peer, headers)? {
-        door.catch_up(&token).await?;
-        return door.identify(&token);
+        authenticator.catch_up(&token).await?;
+        return authenticator.identify(&token);
     }
     match (&peer.node, peer.os_user) {
         (Some(node), _) => {
@@ -80,17 +87,17 @@ async fn identify(door: &impl Door, peer: &Peer, headers: &HeaderMap) -> Result<
     }
 }
 
-/// A service whose calls bring a [`Visit`] along.
+/// A service whose calls bring a [`CallContext`] along.
 #[derive(Clone)]
 pub struct Guarded<S, D> {
     inner: S,
-    door: D,
+    authenticator: D,
 }
 
 impl<S, D> Guarded<S, D> {
     /// Puts a door before a service.
-    pub fn new(inner: S, door: D) -> Self {
-        Self { inner, door }
+    pub fn new(inner: S, authenticator: D) -> Self {
+        Self { inner, authenticator }
     }
 }
 
@@ -98,7 +105,7 @@ impl<S: NamedService, D> NamedService for Guarded<S, D> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, D: Door> Service<Request<Body>> for Guarded<S, D>
+impl<S, D: Authenticator> Service<Request<Body>> for Guarded<S, D>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + NamedService + Clone + Send + 'static,
     S::Future: Send,
@@ -112,7 +119,7 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (door, other) = (self.door.clone(), self.inner.clone());
+        let (authenticator, other) = (self.authenticator.clone(), self.inner.clone());
         // The one that was polled is the one that is ready.
         let mut inner = std::mem::replace(&mut self.inner, other);
         Box::pin(async move {
@@ -123,18 +130,24 @@ where
             };
             let admitted = async {
                 let peer = Peer::of(&head.extensions)?;
-                let visit = admit(&door, call, peer, &head.headers).await?;
-                Ok::<_, Error>((visit, if peer.secured { bearer(peer, &head.headers)? } else { None }))
+                let call_context = admit(&authenticator, call, peer, &head.headers).await?;
+                Ok::<_, Error>((call_context, if peer.secured { bearer(peer, &head.headers)? } else { None }))
             };
-            let (visit, token) = match admitted.await {
+            let (call_context, token) = match admitted.await {
                 Ok(admitted) => admitted,
                 Err(error) => return Ok(to_status(&error).into_http()),
             };
-            head.extensions.insert(visit);
+            head.extensions.insert(call_context);
             let Some(token) = token else { return inner.call(Request::from_parts(head, body)).await };
             let watched = |body, is_reply| {
                 let due = Box::pin(tokio::time::sleep(RECHECK_INTERVAL));
-                Body::new(WhileGood { body: Some(body), door: door.clone(), token: token.clone(), due, is_reply })
+                Body::new(WhileGood {
+                    body: Some(body),
+                    authenticator: authenticator.clone(),
+                    token: token.clone(),
+                    due,
+                    is_reply,
+                })
             };
             let reply = inner.call(Request::from_parts(head, watched(body, false))).await?;
             Ok(reply.map(|body| watched(body, true)))
@@ -146,13 +159,13 @@ where
 struct WhileGood<D> {
     /// None: it is not any more.
     body: Option<Body>,
-    door: D,
+    authenticator: D,
     token: Secret,
     due: Pin<Box<Sleep>>,
     is_reply: bool,
 }
 
-impl<D: Door> http_body::Body for WhileGood<D> {
+impl<D: Authenticator> http_body::Body for WhileGood<D> {
     type Data = Bytes;
     type Error = Status;
 
@@ -160,7 +173,7 @@ impl<D: Door> http_body::Body for WhileGood<D> {
         let this = self.get_mut();
         let Some(body) = &mut this.body else { return Poll::Ready(None) };
         while this.due.as_mut().poll(context).is_ready() {
-            if let Err(error) = this.door.identify(&this.token) {
+            if let Err(error) = this.authenticator.identify(&this.token) {
                 this.body = None;
                 let (status, mut trailers) = (to_status(&error), HeaderMap::new());
                 let end = if this.is_reply { status.add_header(&mut trailers) } else { Err(status) };

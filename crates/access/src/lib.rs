@@ -2,7 +2,7 @@
 //!
 //! Every call passes [`admit`] before its message is read. That finds out who the [`Caller`] is, and looks up in [`calls`] whether
 //! such a one may make the call at all; what is not in that table is refused. Which namespace the message is about only the
-//! server knows: it asks the [`Visit`] that the call has brought along.
+//! server knows: it asks the [`CallContext`] that the call has brought along.
 
 pub mod calls;
 pub mod jwt;
@@ -17,8 +17,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use weir_types::time::Millis;
 
-pub use caller::{Caller, JobStreams, Login, Subject, Visit};
-pub use guard::{Door, Guarded, admit};
+pub use caller::{CallContext, Caller, JobStreams, Login, Subject};
+pub use guard::{Authenticator, Guarded, admit};
 pub use keyring::{JobToken, Keyring};
 pub use trail::Trail;
 

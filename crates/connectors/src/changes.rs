@@ -24,7 +24,7 @@ pub(crate) fn short_name(batch: &Batch, row: usize) -> &'static str {
 
 /// How a sink writes what a row stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum ChangeEncoding {
     /// Rows as they are: all of them are inserts.
     Rows,
     /// An object per change, as Debezium has them: `before`, `after`, `op`.
@@ -39,7 +39,7 @@ pub(crate) enum Written {
     Upserts,
 }
 
-impl Written {
+impl ChangeEncoding {
     /// As the table's format says.
     pub(crate) fn of(spec: &ConnectorSpec) -> Self {
         match (spec.has_change_format(), spec.is_upsert()) {
@@ -194,10 +194,10 @@ mod tests {
     }
 
     fn text(batch: &Batch) -> String {
-        text_as(Written::Debezium, batch)
+        text_as(ChangeEncoding::Debezium, batch)
     }
 
-    fn text_as(written: Written, batch: &Batch) -> String {
+    fn text_as(written: ChangeEncoding, batch: &Batch) -> String {
         let rows = written.rows("t", batch, batch.rows.clone()).unwrap();
         let mut out = Records::default();
         JsonEncoder::new(&rows.schema()).unwrap().encode(&rows, &mut out).unwrap();
@@ -216,9 +216,9 @@ mod tests {
         );
         assert_eq!(text(&batch(None)).matches(r#""op":"c""#).count(), 4);
         let last = |written| text_as(written, &batch(Some(vec![0, 1, 2, 3]))).lines().last().unwrap().to_owned();
-        assert_eq!(last(Written::Ogg), r#"{"before":{"k":"b","n":null},"after":null,"op_type":"D"}"#);
-        assert_eq!(last(Written::Canal), r#"{"data":[{"k":"b","n":null}],"type":"DELETE"}"#);
-        assert_eq!(last(Written::Maxwell), r#"{"data":{"k":"b","n":null},"type":"delete"}"#);
+        assert_eq!(last(ChangeEncoding::Ogg), r#"{"before":{"k":"b","n":null},"after":null,"op_type":"D"}"#);
+        assert_eq!(last(ChangeEncoding::Canal), r#"{"data":[{"k":"b","n":null}],"type":"DELETE"}"#);
+        assert_eq!(last(ChangeEncoding::Maxwell), r#"{"data":{"k":"b","n":null},"type":"delete"}"#);
     }
 
     #[test]
@@ -238,8 +238,8 @@ mod tests {
     #[test]
     fn a_table_of_rows_refuses_changes() {
         let (inserts, changes) = (batch(None), batch(Some(vec![0, 0, 0, 3])));
-        assert_eq!(Written::Rows.rows("t", &inserts, inserts.rows.clone()).unwrap(), inserts.rows);
-        let error = Written::Rows.rows("t", &changes, changes.rows.clone()).unwrap_err();
+        assert_eq!(ChangeEncoding::Rows.rows("t", &inserts, inserts.rows.clone()).unwrap(), inserts.rows);
+        let error = ChangeEncoding::Rows.rows("t", &changes, changes.rows.clone()).unwrap_err();
         assert_eq!(error.to_string(), "UNSUPPORTED: table 't' takes inserts only, not updates or deletes");
     }
 }

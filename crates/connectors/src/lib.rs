@@ -10,7 +10,6 @@
 mod blackhole;
 mod changes;
 mod client;
-mod complete;
 mod datagen;
 mod faker;
 mod filesystem;
@@ -18,6 +17,7 @@ mod format;
 mod kafka;
 mod lookup;
 pub mod nexmark;
+mod not_null;
 mod print;
 mod random;
 mod shares;
@@ -101,7 +101,7 @@ impl ConnectorFactory for Connectors {
 
     fn sink(&self, mut context: SinkContext) -> Result<Box<dyn Sink>> {
         context.spec.connector = opened(&context.spec.connector)?;
-        complete::Complete::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
+        not_null::DropNullRows::around(context, |context| runtime(context.spec.connector.kind)?.sink(&context))
     }
 
     fn lookup(&self, mut context: LookupContext) -> Result<Changes> {

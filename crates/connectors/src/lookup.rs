@@ -54,7 +54,7 @@ pub(crate) async fn load(context: &LookupContext, splits: Vec<SplitPosition>) ->
     while let Some(rows) = reader.next().await? {
         index.append(rows)?;
     }
-    index.settle();
+    index.build_index();
     Ok(index)
 }
 

@@ -26,7 +26,7 @@ use weir_types::ids::{
     Attempt, BarrierId, ChainId, Epoch, JobId, Nonce, OperatorId, Parallelism, SnapshotId, SubtaskIndex, TaskManagerId,
 };
 use weir_types::job::{JobChange, JobState};
-use weir_types::output::{CommitMark, CommittedSink, END_OF_INPUT, Fate, Settlement};
+use weir_types::output::{CommitMark, CommittedSink, Decision, END_OF_INPUT, Settlement};
 use weir_types::snapshot::{Annotations, SnapshotKind};
 use weir_types::store::FamilyDecision;
 use weir_types::time::Millis;
@@ -88,8 +88,8 @@ struct Piece {
     mark: BarrierId,
     /// A completed snapshot says that it is prepared.
     covered: bool,
-    file: Fate,
-    record: Fate,
+    file: Decision,
+    record: Decision,
 }
 
 /// A directory and a stream that the job writes to. Nobody is fenced off from a directory.
@@ -110,14 +110,14 @@ impl Places {
         writer.last = mark;
         let epoch = Epoch(writer.started.0.into());
         let is_fenced = self.is_fenced(&producer(&job(), "u", writer.index), epoch);
-        let record = if is_fenced { Fate::GivenUp } else { Fate::Undecided };
-        self.pieces.push(Piece { by: *writer, mark, covered: false, file: Fate::Undecided, record });
+        let record = if is_fenced { Decision::Aborted } else { Decision::Undecided };
+        self.pieces.push(Piece { by: *writer, mark, covered: false, file: Decision::Undecided, record });
     }
 
-    fn settle(&mut self, settlement: &Settlement) {
-        for piece in self.pieces.iter_mut().filter(|piece| piece.file == Fate::Undecided) {
+    fn resolve_output(&mut self, settlement: &Settlement) {
+        for piece in self.pieces.iter_mut().filter(|piece| piece.file == Decision::Undecided) {
             let subtask = (CHAIN, SubtaskIndex(piece.by.index));
-            piece.file = settlement.fate(subtask, piece.by.started, Some(piece.mark));
+            piece.file = settlement.decision(subtask, piece.by.started, Some(piece.mark));
         }
         for decision in decisions(&job(), &CommittedSink::of(&graph())[0], settlement).unwrap() {
             if !self.decide(&decision) {
@@ -135,16 +135,16 @@ impl Places {
             }
             self.fences.insert(family.to_owned(), below);
         }
-        for piece in self.pieces.iter_mut().filter(|piece| piece.record == Fate::Undecided) {
+        for piece in self.pieces.iter_mut().filter(|piece| piece.record == Decision::Undecided) {
             let name = producer(&job(), "u", piece.by.index);
             let epoch = Epoch(piece.by.started.0.into());
             if name != family && !name.starts_with(&format!("{family}.")) {
                 continue;
             }
             if decision.commit.is_some_and(|(of, to)| epoch <= of && piece.mark.0 <= to) {
-                piece.record = Fate::Committed;
+                piece.record = Decision::Committed;
             } else if decision.below.is_some_and(|below| epoch < below) {
-                piece.record = Fate::GivenUp;
+                piece.record = Decision::Aborted;
             }
         }
         true
@@ -282,7 +282,7 @@ impl World {
         }
         let rollback = self.state.jobs[&job()].rollback();
         self.settlements.push(rollback.clone());
-        self.places.settle(&rollback);
+        self.places.resolve_output(&rollback);
         self.change(JobChange::Run);
     }
 
@@ -322,9 +322,9 @@ impl World {
     fn step(&mut self, op: Op) {
         match op {
             Op::Late(which) if !self.settlements.is_empty() => {
-                self.places.settle(&self.settlements[which % self.settlements.len()]);
+                self.places.resolve_output(&self.settlements[which % self.settlements.len()]);
             }
-            Op::Settle { heard } => self.settle_pending(heard),
+            Op::Settle { heard } => self.resolve_pending(heard),
             _ if self.is_over() => {}
             Op::Prepare { subtasks } => {
                 let (snapshot, barrier, before) = self.in_flight.take().unwrap_or_else(|| self.reserve());
@@ -366,9 +366,9 @@ impl World {
         }
     }
 
-    fn settle_pending(&mut self, heard: bool) {
+    fn resolve_pending(&mut self, heard: bool) {
         let Some(pending) = self.state.jobs[&job()].output.pending.clone() else { return };
-        self.places.settle(&pending);
+        self.places.resolve_output(&pending);
         if heard {
             self.apply(Command::OutputSettled { job: job(), settlement: pending }).unwrap();
         }
@@ -386,9 +386,9 @@ impl World {
     /// Nothing is committed that no snapshot covers, and nothing given up that one does.
     fn check(&self) {
         for piece in &self.places.pieces {
-            for fate in [piece.file, piece.record] {
-                assert!(fate != Fate::Committed || piece.covered, "committed: {piece:?}");
-                assert!(fate != Fate::GivenUp || !piece.covered, "lost: {piece:?}");
+            for decision in [piece.file, piece.record] {
+                assert!(decision != Decision::Committed || piece.covered, "committed: {piece:?}");
+                assert!(decision != Decision::Aborted || !piece.covered, "lost: {piece:?}");
             }
         }
     }
@@ -404,15 +404,15 @@ proptest! {
             world.step(op);
             world.check();
         }
-        world.settle_pending(true);
+        world.resolve_pending(true);
         if !world.is_over() {
             world.step(Op::End { subtasks: SUBTASKS });
         }
-        world.settle_pending(true);
+        world.resolve_pending(true);
         world.check();
         let record = &world.state.jobs[&job()];
         prop_assert_eq!((record.state, &record.output.pending), (JobState::Finished, &None));
-        let is_undecided = |piece: &&Piece| [piece.file, piece.record].contains(&Fate::Undecided);
+        let is_undecided = |piece: &&Piece| [piece.file, piece.record].contains(&Decision::Undecided);
         let undecided: Vec<_> = world.places.pieces.iter().filter(is_undecided).collect();
         prop_assert!(undecided.is_empty(), "a job that has ended leaves nothing undecided: {:?}", undecided);
     }

@@ -122,11 +122,11 @@ impl Batch {
     ///
     /// # Errors
     /// `UNSUPPORTED` for values that state cannot hold.
-    pub fn settled(self) -> Result<Self> {
+    pub fn normalize_nested(self) -> Result<Self> {
         if !self.rows.columns().iter().any(|column| column.data_type().is_nested()) {
             return Ok(self);
         }
-        let columns = self.rows.columns().iter().map(nested::settled).collect::<Result<Vec<_>>>()?;
+        let columns = self.rows.columns().iter().map(nested::normalize_nested).collect::<Result<Vec<_>>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(self.len()));
         let rows = RecordBatch::try_new_with_options(self.rows.schema(), columns, &options)
             .map_err(|error| Error::internal("nested values do not fit their schema").with_detail(error.to_string()))?;

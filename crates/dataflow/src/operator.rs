@@ -143,7 +143,7 @@ pub trait Operator {
     ///
     /// # Errors
     /// Returns the same errors as [`Operator::restore`].
-    fn restored(&mut self, _horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, _horizon: Horizon) -> Result<()> {
         Ok(())
     }
 
@@ -382,12 +382,12 @@ pub trait Keyed: Operator {
         self.horizon()
     }
 
-    /// Resumes from a horizon that [`Keyed::released`] returned. It takes the place of [`Operator::restored`] for a new
+    /// Resumes from a horizon that [`Keyed::released`] returned. It takes the place of [`Operator::finish_restore`] for a new
     /// instance and for keys that are reloaded from spilled state.
     ///
     /// # Errors
-    /// Returns the same errors as [`Operator::restored`].
+    /// Returns the same errors as [`Operator::finish_restore`].
     fn go_on_from(&mut self, horizon: Horizon) -> Result<()> {
-        self.restored(horizon)
+        self.finish_restore(horizon)
     }
 }

@@ -1,7 +1,7 @@
 //! Single-process jobs for tests, which run the real task loop between scripted sources and collecting sinks.
 //!
 //! A test releases rows one at a time or in batches of its choice, sends barriers, and inspects the output. All
-//! subtasks share the test's thread, so [`LocalJob::settle`] can run them until none can make progress, and no test has
+//! subtasks share the test's thread, so [`LocalJob::run_until_idle`] can run them until none can make progress, and no test has
 //! to sleep.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +32,7 @@ use crate::runtime::subtask::{Control, Outcome, Subtask, SubtaskContext, Subtask
 use crate::sink::{Prepared, Sink, SinkContext};
 use crate::source::{Source, SourceContext, SourceEvent};
 
-/// How often [`LocalJob::settle`] lets every subtask take a turn: more often than a test's rows have steps.
+/// How often [`LocalJob::run_until_idle`] lets every subtask take a turn: more often than a test's rows have steps.
 const SETTLE_TURNS: usize = 2000;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -51,7 +51,7 @@ struct SplitScript {
 #[derive(Default)]
 struct ConnectorState {
     splits: BTreeMap<(String, String), SplitScript>,
-    written: Vec<Written>,
+    written: Vec<SinkBatch>,
     sink_blocked: bool,
     sink_failure: Option<Error>,
     prepare_failure: Option<Error>,
@@ -59,7 +59,7 @@ struct ConnectorState {
 
 /// A batch that reached a sink.
 #[derive(Clone, Debug)]
-pub struct Written {
+pub struct SinkBatch {
     /// The sink's table.
     pub table: String,
     /// Its subtask.
@@ -119,7 +119,7 @@ impl TestConnectors {
     }
 
     /// What sinks have written so far, in order per subtask.
-    pub fn written(&self) -> Vec<Written> {
+    pub fn written(&self) -> Vec<SinkBatch> {
         lock(&self.state).written.clone()
     }
 
@@ -205,7 +205,7 @@ impl Sink for CollectingSink {
         if let Some(error) = &state.sink_failure {
             return Err(error.clone());
         }
-        state.written.push(Written {
+        state.written.push(SinkBatch {
             table: self.context.spec.table.clone(),
             subtask: self.context.subtask,
             attempt: self.context.attempt,
@@ -348,7 +348,7 @@ impl LocalJob {
 
     /// Lets everything move that can without more input, files or timers (let the job have no buffer timeout); what was
     /// reported meanwhile.
-    pub async fn settle(&mut self) -> VecDeque<SubtaskEvent> {
+    pub async fn run_until_idle(&mut self) -> VecDeque<SubtaskEvent> {
         for _ in 0..SETTLE_TURNS {
             tokio::task::yield_now().await;
         }

@@ -10,16 +10,16 @@ use crate::time::{Local, civil_from_days, days_from_civil};
 /// A compiled pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pattern {
-    parts: Vec<Part>,
+    parts: Vec<PatternElement>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum PatternElement {
     Literal(String),
     /// A letter, and how often it was repeated.
     Field(char, usize),
     /// `[…]`: written always, read where it is there.
-    Optional(Vec<Part>),
+    Optional(Vec<PatternElement>),
 }
 
 /// Letters that a time is written and read by.
@@ -72,9 +72,9 @@ impl Pattern {
     /// # Errors
     /// For letters that Weir does not know, and for quotes and brackets without their partner.
     pub fn compile(text: &str) -> Result<Self> {
-        let mut parts: Vec<Part> = Vec::new();
+        let mut parts: Vec<PatternElement> = Vec::new();
         // What stands before each bracket that is open.
-        let mut outer: Vec<Vec<Part>> = Vec::new();
+        let mut outer: Vec<Vec<PatternElement>> = Vec::new();
         let mut characters = text.chars().peekable();
         while let Some(character) = characters.next() {
             match character {
@@ -94,7 +94,7 @@ impl Pattern {
                 ']' => match outer.pop() {
                     Some(before) => {
                         let optional = std::mem::replace(&mut parts, before);
-                        parts.push(Part::Optional(optional));
+                        parts.push(PatternElement::Optional(optional));
                     }
                     None => return exec_err!("the pattern '{text}' has a ] without a ["),
                 },
@@ -103,7 +103,7 @@ impl Pattern {
                     while characters.next_if_eq(&letter).is_some() {
                         count += 1;
                     }
-                    parts.push(Part::Field(letter, count));
+                    parts.push(PatternElement::Field(letter, count));
                 }
                 letter if letter.is_ascii_alphabetic() => {
                     return exec_err!("the pattern '{text}' has the unknown letter {letter}");
@@ -147,37 +147,37 @@ impl Pattern {
 }
 
 /// Appends to a literal.
-fn push(parts: &mut Vec<Part>, character: char) {
+fn push(parts: &mut Vec<PatternElement>, character: char) {
     match parts.last_mut() {
-        Some(Part::Literal(text)) => text.push(character),
-        _ => parts.push(Part::Literal(character.to_string())),
+        Some(PatternElement::Literal(text)) => text.push(character),
+        _ => parts.push(PatternElement::Literal(character.to_string())),
     }
 }
 
-fn only_written(parts: &[Part]) -> Option<char> {
+fn only_written(parts: &[PatternElement]) -> Option<char> {
     parts.iter().find_map(|part| match part {
-        Part::Literal(_) => None,
-        Part::Field(letter, _) => WRITTEN.contains(*letter).then_some(*letter),
-        Part::Optional(parts) => only_written(parts),
+        PatternElement::Literal(_) => None,
+        PatternElement::Field(letter, _) => WRITTEN.contains(*letter).then_some(*letter),
+        PatternElement::Optional(parts) => only_written(parts),
     })
 }
 
-fn shows_offset(parts: &[Part]) -> bool {
+fn shows_offset(parts: &[PatternElement]) -> bool {
     parts.iter().any(|part| match part {
-        Part::Literal(_) => false,
-        Part::Field(letter, _) => "XxZ".contains(*letter),
-        Part::Optional(parts) => shows_offset(parts),
+        PatternElement::Literal(_) => false,
+        PatternElement::Field(letter, _) => "XxZ".contains(*letter),
+        PatternElement::Optional(parts) => shows_offset(parts),
     })
 }
 
-fn steady(parts: &[Part]) -> i64 {
-    let seconds = |part: &Part| match part {
-        Part::Field('H' | 'k' | 'K' | 'h' | 'a', _) => 3600,
-        Part::Field('m', _) => 60,
-        Part::Field('s', _) => 1,
-        Part::Field('S' | 'n' | 'A', _) => 0,
-        Part::Field(..) | Part::Literal(_) => crate::time::DAY,
-        Part::Optional(parts) => steady(parts),
+fn steady(parts: &[PatternElement]) -> i64 {
+    let seconds = |part: &PatternElement| match part {
+        PatternElement::Field('H' | 'k' | 'K' | 'h' | 'a', _) => 3600,
+        PatternElement::Field('m', _) => 60,
+        PatternElement::Field('s', _) => 1,
+        PatternElement::Field('S' | 'n' | 'A', _) => 0,
+        PatternElement::Field(..) | PatternElement::Literal(_) => crate::time::DAY,
+        PatternElement::Optional(parts) => steady(parts),
     };
     parts.iter().map(seconds).min().unwrap_or(crate::time::DAY)
 }
@@ -185,13 +185,13 @@ fn steady(parts: &[Part]) -> i64 {
 /// Year, month and day, and the offset from UTC.
 type Day = ((i64, u32, u32), i64);
 
-fn write(parts: &[Part], local: Local, day: Day, out: &mut String) {
+fn write(parts: &[PatternElement], local: Local, day: Day, out: &mut String) {
     for part in parts {
         match part {
-            Part::Literal(text) => out.push_str(text),
-            Part::Field(letter @ ('X' | 'x' | 'Z'), count) => write_offset(*letter, *count, day.1, out),
-            Part::Field(letter, count) => write_field(*letter, *count, local, day.0, out),
-            Part::Optional(parts) => write(parts, local, day, out),
+            PatternElement::Literal(text) => out.push_str(text),
+            PatternElement::Field(letter @ ('X' | 'x' | 'Z'), count) => write_offset(*letter, *count, day.1, out),
+            PatternElement::Field(letter, count) => write_field(*letter, *count, local, day.0, out),
+            PatternElement::Optional(parts) => write(parts, local, day, out),
         }
     }
 }

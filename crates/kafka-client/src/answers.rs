@@ -200,9 +200,9 @@ pub(crate) fn code(fields: &mut Fields) -> Read<i16> {
 }
 
 /// Partition, code, the offset of the first record, and what the broker says of an error.
-pub(crate) type Written = (i32, i16, i64, String);
+pub(crate) type ProduceOutcome = (i32, i16, i64, String);
 
-pub(crate) fn written(fields: &mut Fields, version: i16) -> Read<Topics<Written>> {
+pub(crate) fn written(fields: &mut Fields, version: i16) -> Read<Topics<ProduceOutcome>> {
     topics(fields, |partition| {
         let (number, code, offset) = (partition.i32()?, partition.i16()?, partition.i64()?);
         partition.i64()?;

@@ -58,7 +58,7 @@ pub(crate) struct Cluster {
     pub(crate) config: Arc<Config>,
     connector: Arc<Connector>,
     idle: Mutex<HashMap<i32, Vec<Connection>>>,
-    known: Mutex<Known>,
+    known: Mutex<ClusterMetadata>,
     /// Set when the contact's metadata may be stale. The next request then chooses another contact.
     doubts_contact: Arc<AtomicBool>,
     /// The index of the first contact among the brokers. It is random, so that clients spread over the cluster.
@@ -66,7 +66,7 @@ pub(crate) struct Cluster {
 }
 
 #[derive(Default)]
-struct Known {
+struct ClusterMetadata {
     brokers: BTreeMap<i32, Address>,
     controller: i32,
     leaders: LeaderCache,

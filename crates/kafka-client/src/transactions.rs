@@ -115,7 +115,7 @@ enum IdUse {
 }
 
 /// What a coordinator says of a transaction that was prepared.
-enum Known {
+enum PreparedStatus {
     Open,
     /// It is being ended, or its end is being written.
     Ending,
@@ -149,7 +149,7 @@ impl Client {
         // The commit markers usually take a few milliseconds, which is far less than the backoff between retries.
         for pause_ms in [2, 4, 8, 16, 32] {
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-            if matches!(self.known(prepared, false, IdUse::Once).await, Ok(Known::Ended { committed: true })) {
+            if matches!(self.known(prepared, false, IdUse::Once).await, Ok(PreparedStatus::Ended { committed: true })) {
                 return Ok(outcome);
             }
         }
@@ -186,13 +186,13 @@ impl Client {
                 }
             };
             let ended = match known {
-                Known::Open => {
+                PreparedStatus::Open => {
                     is_asked = true;
                     self.ask_end(prepared, commit).await
                 }
-                Known::Ending => Err(Error::unavailable(format!("transaction '{id}' is being ended"))),
-                Known::Ended { committed } => return Ok(outcome(committed, commit, is_asked)),
-                Known::Nothing => match self.read_end(prepared).await {
+                PreparedStatus::Ending => Err(Error::unavailable(format!("transaction '{id}' is being ended"))),
+                PreparedStatus::Ended { committed } => return Ok(outcome(committed, commit, is_asked)),
+                PreparedStatus::Nothing => match self.read_end(prepared).await {
                     Ok(Some(committed)) => return Ok(outcome(committed, commit, is_asked)),
                     Ok(None) => return Ok(if commit { Outcome::Forgotten } else { Outcome::Aborted }),
                     Err(error) => Err(error),
@@ -236,12 +236,12 @@ impl Client {
     }
 
     /// What the coordinator knows. Brokers before Kafka 3.0 cannot be asked: there the end itself has to tell, or its refusal.
-    async fn known(&self, prepared: &Prepared, is_refused: bool, id_use: IdUse) -> Result<Known> {
+    async fn known(&self, prepared: &Prepared, is_refused: bool, id_use: IdUse) -> Result<PreparedStatus> {
         let state = match self.describe_transaction(&prepared.transactional_id).await {
             Ok(Some(state)) => state,
-            Ok(None) => return Ok(Known::Nothing),
+            Ok(None) => return Ok(PreparedStatus::Nothing),
             Err(error) if error.code == Code::Unsupported => {
-                return Ok(if is_refused { Known::Nothing } else { Known::Open });
+                return Ok(if is_refused { PreparedStatus::Nothing } else { PreparedStatus::Open });
             }
             Err(error) => return Err(error),
         };
@@ -251,11 +251,11 @@ impl Client {
         let is_unique = id_use == IdUse::Once && state.producer_id == prepared.producer_id;
         let is_ours = is_same || is_unique || is_next && prepared.first.is_none();
         Ok(match state.state.as_str() {
-            "Ongoing" if is_same => Known::Open,
-            "PrepareCommit" | "PrepareAbort" | "PrepareEpochFence" if is_ours || is_next => Known::Ending,
-            "CompleteCommit" if is_ours => Known::Ended { committed: true },
-            "CompleteAbort" if is_ours => Known::Ended { committed: false },
-            _ => Known::Nothing,
+            "Ongoing" if is_same => PreparedStatus::Open,
+            "PrepareCommit" | "PrepareAbort" | "PrepareEpochFence" if is_ours || is_next => PreparedStatus::Ending,
+            "CompleteCommit" if is_ours => PreparedStatus::Ended { committed: true },
+            "CompleteAbort" if is_ours => PreparedStatus::Ended { committed: false },
+            _ => PreparedStatus::Nothing,
         })
     }
 

@@ -10,20 +10,20 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
+use crate::limits::{OriginLimits, OriginPermit};
 use crate::peer::Peer;
-use crate::places::{Place, Places};
 
 /// A service of single requests, whose bytes count from their arrival until they are decoded.
 #[derive(Clone, Debug)]
 pub struct Budgeted<S> {
     inner: S,
-    bytes: Places,
+    bytes: OriginLimits,
 }
 
 impl<S> Budgeted<S> {
     /// Refuses the requests that bring more than `bytes_max` in all, or than a quarter of that from one origin.
     pub fn new(inner: S, bytes_max: usize) -> Self {
-        Self { inner, bytes: Places::new(bytes_max, bytes_max / 4) }
+        Self { inner, bytes: OriginLimits::new(bytes_max, bytes_max / 4) }
     }
 }
 
@@ -44,7 +44,8 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
-        let mut held: Option<Place> = request.extensions().get::<Peer>().and_then(|peer| self.bytes.take(peer, 0));
+        let mut held: Option<OriginPermit> =
+            request.extensions().get::<Peer>().and_then(|peer| self.bytes.take(peer, 0));
         self.inner.call(request.map(|body| {
             let chunks = axum::body::Body::new(body).into_data_stream().map(move |chunk| {
                 let chunk = chunk.map_err(|error| Status::from_error(error.into_inner()))?;

@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
+use crate::limits::OriginPermit;
 use crate::peer::Peer;
-use crate::places::Place;
 
 /// What a client of HTTP/2 says first; from then on, pings find out whether it is there.
 const PREFACE_BYTES: usize = 24;
@@ -25,11 +25,11 @@ pub struct Connection {
     /// How many bytes have to come until when.
     preface: Option<(usize, Pin<Box<Sleep>>)>,
     /// What it counts as, among those of its listener.
-    _place: Option<Place>,
+    _place: Option<OriginPermit>,
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Box<dyn Duplex>, peer: Peer, place: Option<Place>) -> Self {
+    pub(crate) fn new(stream: Box<dyn Duplex>, peer: Peer, place: Option<OriginPermit>) -> Self {
         Self { stream, peer, preface: None, _place: place }
     }
 

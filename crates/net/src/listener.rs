@@ -18,9 +18,9 @@ use weir_types::{Code, Error, Result};
 
 use crate::connection::Connection;
 use crate::holder;
+use crate::limits::OriginLimits;
 use crate::name::NodeName;
 use crate::peer::Peer;
-use crate::places::Places;
 use crate::rates::Rates;
 use crate::security::Secured;
 use crate::tls::Protocol;
@@ -95,38 +95,42 @@ impl Listener {
         let Self { socket, secured, greeting_timeout } = self;
         // Where nodes cannot be told from others, a machine with many slots must not be taken for a flood.
         let origin_max = if secured.is_some() { ORIGIN_CONNECTIONS_MAX } else { CONNECTIONS_MAX };
-        let places = Places::new(CONNECTIONS_MAX, origin_max);
+        let places = OriginLimits::new(CONNECTIONS_MAX, origin_max);
         let rates = Rates::new(CONNECTIONS_PER_SECOND, CONNECTIONS_BURST);
-        let door = Arc::new(Door { rates, secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
-        futures::stream::unfold((socket, door, JoinSet::new()), |(socket, door, mut greetings)| async move {
-            loop {
-                tokio::select! {
-                    biased;
-                    Some(greeted) = greetings.join_next() => {
-                        if let Ok(Some(connection)) = greeted {
-                            return Some((connection, (socket, door, greetings)));
+        let handshaker =
+            Arc::new(Handshaker { rates, secured, protocol, greeting_timeout, places, refusals: AtomicU64::new(0) });
+        futures::stream::unfold(
+            (socket, handshaker, JoinSet::new()),
+            |(socket, handshaker, mut greetings)| async move {
+                loop {
+                    tokio::select! {
+                        biased;
+                        Some(greeted) = greetings.join_next() => {
+                            if let Ok(Some(connection)) = greeted {
+                                return Some((connection, (socket, handshaker, greetings)));
+                            }
+                        }
+                        (stream, address) = next_connection(|| socket.accept(), || tokio::time::sleep(ACCEPT_PAUSE)) => {
+                            greetings.spawn(handshaker.clone().admit(stream, address));
                         }
                     }
-                    (stream, address) = next_connection(|| socket.accept(), || tokio::time::sleep(ACCEPT_PAUSE)) => {
-                        greetings.spawn(door.clone().admit(stream, address));
-                    }
                 }
-            }
-        })
+            },
+        )
     }
 }
 
 /// What every connection of a listener passes.
-struct Door {
+struct Handshaker {
     secured: Option<Secured>,
     protocol: Protocol,
     greeting_timeout: Duration,
-    places: Places,
+    places: OriginLimits,
     rates: Rates,
     refusals: AtomicU64,
 }
 
-impl Door {
+impl Handshaker {
     async fn admit(self: Arc<Self>, stream: TcpStream, address: SocketAddr) -> Option<Connection> {
         let deadline = Instant::now() + self.greeting_timeout;
         let (reason, why) = match tokio::time::timeout_at(deadline, Box::pin(self.greet(stream, address))).await {
@@ -235,8 +239,8 @@ mod tests {
     #[tokio::test]
     async fn connections_send_small_messages_at_once_and_are_closed_beyond_the_limit() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (places, rates, refusals) = (Places::new(1, 1), Rates::new(1, 1), AtomicU64::new(0));
-        let door = Door {
+        let (places, rates, refusals) = (OriginLimits::new(1, 1), Rates::new(1, 1), AtomicU64::new(0));
+        let handshaker = Handshaker {
             secured: None,
             protocol: Protocol::Http,
             greeting_timeout: Duration::from_hours(1),
@@ -244,12 +248,12 @@ mod tests {
             rates,
             refusals,
         };
-        let door = Arc::new(door);
+        let handshaker = Arc::new(handshaker);
         let connect = async || {
             let client = TcpStream::connect(socket.local_addr().unwrap()).await.unwrap();
             let (stream, address) = socket.accept().await.unwrap();
             let same = socket2::SockRef::from(&stream).try_clone().unwrap();
-            let admitted = door.clone().admit(stream, address).await;
+            let admitted = handshaker.clone().admit(stream, address).await;
             assert!(same.tcp_nodelay().unwrap());
             (client, admitted)
         };

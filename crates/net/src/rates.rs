@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::limits::Origin;
 use crate::peer::Peer;
-use crate::places::Origin;
 
 /// Origins that are told apart at a time.
 const ORIGINS_MAX: usize = 16_384;

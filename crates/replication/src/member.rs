@@ -21,7 +21,7 @@ use crate::logger::logger;
 use crate::machine::{StateMachine, Transport};
 use crate::membership::Changing;
 use crate::node::{Config, MemberChange, MemberStatus, NodeId, Role, Status};
-use crate::proposals::{Held, Pending};
+use crate::proposals::{Pending, PendingProposals};
 use crate::screen;
 use crate::store::{Compaction, Store};
 use crate::transfer::{SNAPSHOT_BYTES_MAX, Transfers};
@@ -101,7 +101,7 @@ pub struct Member<M> {
     pub(crate) compaction: Compaction,
     /// In the order of their indices.
     pub(crate) pending: VecDeque<Pending>,
-    pub(crate) held: Held,
+    pub(crate) held: PendingProposals,
     pub(crate) barriers: Barriers,
     pub(crate) transfers: Transfers,
     /// A change of the members that is not proposed yet.
@@ -157,7 +157,7 @@ impl<M: StateMachine> Member<M> {
                 entries_kept: config.trailing_entries,
             },
             pending: VecDeque::new(),
-            held: Held::default(),
+            held: PendingProposals::default(),
             barriers: Barriers::default(),
             transfers: Transfers::new(config.chunk_bytes),
             changing: None,

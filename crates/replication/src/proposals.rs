@@ -21,7 +21,7 @@ pub(crate) struct Pending {
 
 /// Proposals that are not in the log yet, and who awaits each.
 #[derive(Default)]
-pub(crate) struct Held {
+pub(crate) struct PendingProposals {
     entries: Vec<Entry>,
     replies: Vec<Reply>,
 }
@@ -46,7 +46,7 @@ impl<M: StateMachine> Member<M> {
         if leads && raft.lead_transferee.is_some() && self.stopping.is_none() && bytes <= HELD_BYTES_MAX {
             return;
         }
-        let Held { entries, replies } = std::mem::take(&mut self.held);
+        let PendingProposals { entries, replies } = std::mem::take(&mut self.held);
         let mut message = Message { from: raft.id, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(entries.into());

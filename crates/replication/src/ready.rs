@@ -130,7 +130,7 @@ impl<M: StateMachine> Member<M> {
                 }
             };
             (self.applied, self.applied_term) = (entry.index, entry.term);
-            self.settle(entry, result, &mut answers);
+            self.complete_proposal(entry, result, &mut answers);
         }
         // Whoever is answered may read at once.
         drop(machine);
@@ -141,7 +141,12 @@ impl<M: StateMachine> Member<M> {
     }
 
     /// Finds who proposed an applied entry. A proposal at the same index but of another term has been replaced.
-    fn settle(&mut self, entry: &Entry, result: Bytes, answers: &mut Vec<(crate::member::Reply, Result<Bytes>)>) {
+    fn complete_proposal(
+        &mut self,
+        entry: &Entry,
+        result: Bytes,
+        answers: &mut Vec<(crate::member::Reply, Result<Bytes>)>,
+    ) {
         while self.pending.front().is_some_and(|pending| pending.index <= entry.index) {
             let Some(pending) = self.pending.pop_front() else { return };
             let result = match pending.index == entry.index && pending.term == entry.term {

@@ -1,9 +1,9 @@
 //! The HTTP side of a process: `/health`, `/ready`, `/metrics`, and whatever routes the binary adds.
 //!
 //! `/health` answers as long as the process lives; `/ready` only while it can do its work. Both answer everybody; a
-//! [`Screen`] stands before `/metrics`, and the binary puts it before its own routes.
+//! [`RequestCheck`] stands before `/metrics`, and the binary puts it before its own routes.
 
-mod screen;
+mod request_check;
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::metrics::Metrics;
 use crate::shutdown::Shutdown;
-pub use screen::{Screen, bearer};
+pub use request_check::{RequestCheck, bearer};
 
 /// How long open requests may take after shutdown was requested.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -73,12 +73,12 @@ struct Common {
 pub async fn serve(
     listener: impl Into<Listener>,
     own: Router,
-    screen: Screen,
+    request_check: RequestCheck,
     readiness: Readiness,
     shutdown: Shutdown,
 ) -> Result<()> {
     let metrics = Metrics::install()?;
-    let app = router(own, &screen, metrics.clone(), readiness);
+    let app = router(own, &request_check, metrics.clone(), readiness);
     let listener = listener.into();
     metrics::gauge!("weir_secured").set(f64::from(listener.is_secured()));
     let server = weir_net::http::serve(listener, app, shutdown.token().clone());
@@ -97,20 +97,20 @@ pub async fn serve(
     Ok(())
 }
 
-fn router(own: Router, screen: &Screen, metrics: Metrics, readiness: Readiness) -> Router {
+fn router(own: Router, request_check: &RequestCheck, metrics: Metrics, readiness: Readiness) -> Router {
     let common = Common { metrics, readiness };
     let metrics = Router::new().route("/metrics", get(scrape)).with_state(common.clone());
     let open = Router::new()
         .route("/health", get(|| async { Json(json!({ "status": "ok" })) }))
         .route("/ready", get(ready))
         .with_state(common);
-    open.merge(screen.for_monitors(metrics)).merge(own)
+    open.merge(request_check.for_monitors(metrics)).merge(own)
 }
 
 async fn ready(State(common): State<Common>, Extension(peer): Extension<Peer>) -> Response {
     match &*common.readiness.0.borrow() {
         None => Json(json!({ "ready": true })).into_response(),
-        Some(_) if !screen::is_insider(&peer) => {
+        Some(_) if !request_check::is_insider(&peer) => {
             (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false }))).into_response()
         }
         Some(reason) => {
@@ -190,7 +190,7 @@ mod tests {
         let own = Router::new()
             .route("/jobs/x", get(|| async { Err::<(), _>(HttpError(Error::not_found("job \"x\" does not exist"))) }));
         let (readiness, shutdown) = (Readiness::new(), Shutdown::new());
-        let server = tokio::spawn(serve(listener, own, Screen::default(), readiness.clone(), shutdown.clone()));
+        let server = tokio::spawn(serve(listener, own, RequestCheck::default(), readiness.clone(), shutdown.clone()));
 
         assert!(fetch(address, "/health").await.ends_with("{\"status\":\"ok\"}"));
         let waiting = fetch(address, "/ready").await;

@@ -24,12 +24,12 @@
 //! }
 //! ```
 
-pub mod complaint;
 pub mod config;
 pub mod events;
 pub mod failpoint;
 pub mod http;
 pub mod log;
+pub mod log_throttle;
 pub mod metrics;
 pub mod net;
 pub mod report;

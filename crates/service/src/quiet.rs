@@ -62,9 +62,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Written(Arc<Mutex<Vec<u8>>>);
+    struct LogBuffer(Arc<Mutex<Vec<u8>>>);
 
-    impl std::io::Write for Written {
+    impl std::io::Write for LogBuffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             self.0.lock().unwrap().write(bytes)
         }
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn checkpoints_begin_and_end_and_savepoints_are_told_whole() {
-        let written = Written::default();
+        let written = LogBuffer::default();
         let out = written.clone();
         let layer =
             fmt::layer().with_ansi(false).with_writer(move || out.clone()).with_filter(Quiet { is_whole: false });

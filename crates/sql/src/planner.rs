@@ -32,7 +32,7 @@ use crate::syntax::{
 };
 use crate::tables::{Catalog, Entry};
 use crate::{explain, show};
-use inherited::{Inherited, Known};
+use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
 
@@ -176,7 +176,7 @@ struct Planner<'a> {
     explained: Vec<(String, serde_json::Value)>,
     shown: show::Answer,
     /// What was declared before the script.
-    before: Known,
+    before: DeclaredStatements,
     /// The tables and views that temporary ones hide.
     hidden: Catalog,
     /// See [`table_like::built_upon`].
@@ -201,7 +201,7 @@ impl<'a> Planner<'a> {
             writes: Vec::new(),
             explained: Vec::new(),
             shown: show::Answer::default(),
-            before: Known::new(),
+            before: DeclaredStatements::new(),
             hidden: Catalog::default(),
             built_upon: BTreeSet::new(),
             boundaries: Vec::new(),
@@ -346,7 +346,7 @@ impl<'a> Planner<'a> {
         let indices = table.writable();
         let writable: Vec<&Column> = indices.iter().map(|index| &table.columns[*index]).collect();
         let targets = targets(insert, &writable)?;
-        let expected = targets.iter().filter(|source| matches!(source, Written::Selected(_))).count();
+        let expected = targets.iter().filter(|source| matches!(source, ColumnSource::Selected(_))).count();
         if query.columns.len() != expected {
             return Err(invalid(
                 at,
@@ -371,13 +371,13 @@ impl<'a> Planner<'a> {
         let mut dropped_nulls = Vec::new();
         for ((index, target), source) in indices.iter().zip(&writable).zip(targets) {
             let (value, name, at) = match source {
-                Written::Selected(index) => {
+                ColumnSource::Selected(index) => {
                     let found = &query.columns[index];
                     let value = Value::new(column(index), found.data_type.clone(), found.nullable);
                     (value, found.name.as_str(), found.at.unwrap_or(query_at))
                 }
-                Written::Given(expr) => (constants.bind(expr)?, "the value", start(expr.span(), query_at)),
-                Written::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
+                ColumnSource::Given(expr) => (constants.bind(expr)?, "the value", start(expr.span(), query_at)),
+                ColumnSource::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
             };
             // Keys that were cut would be those of other rows.
             let is_uncut = self.settings.has_legacy_types || table.primary_key.contains(index);
@@ -445,7 +445,7 @@ impl<'a> Planner<'a> {
     }
 
     fn finish(self, statements: usize, is_temporary: bool) -> Result<Planned> {
-        let (session, changes) = self.settled(is_temporary);
+        let (session, changes) = self.session_and_changes(is_temporary);
         let is_query = self.context.client.is_some()
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
         let (mut jobs, job_count) = self.selected_jobs()?;
@@ -506,7 +506,7 @@ fn unchecked(value: Value) -> (Value, bool) {
 
 /// What goes into a column.
 #[derive(Clone, Copy, Debug)]
-enum Written<'e> {
+enum ColumnSource<'e> {
     /// A column of the query.
     Selected(usize),
     /// What `PARTITION (column = value)` says.
@@ -516,10 +516,10 @@ enum Written<'e> {
 }
 
 /// What goes into each written column.
-fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<Written<'e>>> {
-    let mut sources = vec![Written::Nothing; writable.len()];
-    let given = insert.partition.iter().map(|(name, value)| (name, Written::Given(value)));
-    let selected = insert.columns.iter().enumerate().map(|(index, name)| (name, Written::Selected(index)));
+fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<ColumnSource<'e>>> {
+    let mut sources = vec![ColumnSource::Nothing; writable.len()];
+    let given = insert.partition.iter().map(|(name, value)| (name, ColumnSource::Given(value)));
+    let selected = insert.columns.iter().enumerate().map(|(index, name)| (name, ColumnSource::Selected(index)));
     for (name, source) in given.chain(selected) {
         let Some(position) = writable.iter().position(|column| column.name == name.value) else {
             let error = invalid(name.span.start, format!("column {} is no column that can be written", name.value));
@@ -528,13 +528,13 @@ fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<Written<'
                 None => error,
             });
         };
-        if !matches!(std::mem::replace(&mut sources[position], source), Written::Nothing) {
+        if !matches!(std::mem::replace(&mut sources[position], source), ColumnSource::Nothing) {
             return Err(invalid(name.span.start, format!("column {} is written twice", name.value)));
         }
     }
     if insert.columns.is_empty() {
-        let others = sources.iter_mut().filter(|source| matches!(source, Written::Nothing));
-        others.enumerate().for_each(|(index, source)| *source = Written::Selected(index));
+        let others = sources.iter_mut().filter(|source| matches!(source, ColumnSource::Nothing));
+        others.enumerate().for_each(|(index, source)| *source = ColumnSource::Selected(index));
     }
     Ok(sources)
 }

@@ -4,6 +4,7 @@ pub mod configuration;
 pub mod disk;
 pub mod issuer;
 pub mod kafka;
+pub mod kill;
 pub mod network;
 pub mod port;
 pub mod programs;

@@ -14,7 +14,7 @@ use crate::changelog::{Changelog, Takes};
 use crate::error::{Error, Result};
 use crate::graph::ConnectorSpec;
 use crate::ids::Parallelism;
-use crate::output::Place;
+use crate::output::OutputTarget;
 use crate::snapshot::SplitPosition;
 use crate::time::Millis;
 
@@ -72,7 +72,7 @@ pub trait Connector: Send + Sync {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if the table does not say where that is.
-    fn output(&self, _table: &ConnectorSpec) -> Result<Option<Place>> {
+    fn output(&self, _table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         Ok(None)
     }
 

@@ -76,31 +76,31 @@ pub struct Settlement {
 
 /// What a settlement says of a piece of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Decision {
     /// It becomes visible.
     Committed,
     /// It never will.
-    GivenUp,
+    Aborted,
     /// Nothing yet.
     Undecided,
 }
 
 impl Settlement {
     /// What becomes of a subtask's output that bears this attempt, and that was prepared under this barrier, if it was at all.
-    pub fn fate(&self, subtask: (ChainId, SubtaskIndex), bears: Attempt, prepared: Option<BarrierId>) -> Fate {
+    pub fn decision(&self, subtask: (ChainId, SubtaskIndex), bears: Attempt, prepared: Option<BarrierId>) -> Decision {
         let covers =
             |to: &CommitMark| bears == to.writers.started(subtask) && prepared.is_some_and(|at| at <= to.barrier);
         if self.commit.as_ref().is_some_and(covers) {
-            return Fate::Committed;
+            return Decision::Committed;
         }
         let is_replaced = self.below.as_ref().is_some_and(|writers| bears < writers.started(subtask));
-        if is_replaced { Fate::GivenUp } else { Fate::Undecided }
+        if is_replaced { Decision::Aborted } else { Decision::Undecided }
     }
 }
 
 /// Where a sink's output goes: what tells one sink's output from another's.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct OutputTarget {
     /// What it is: `stream`, `directory`.
     pub what: &'static str,
     /// Which one, written in one way only.
@@ -109,7 +109,7 @@ pub struct Place {
     pub servers: Vec<String>,
 }
 
-impl Place {
+impl OutputTarget {
     /// Returns a place in the cluster's own store or file system.
     pub fn local(what: &'static str, name: String) -> Self {
         Self { what, name, servers: Vec::new() }
@@ -123,7 +123,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for OutputTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.what, self.name)?;
         if !self.servers.is_empty() {
@@ -141,7 +141,7 @@ pub struct CommittedSink {
     /// The table that it writes …
     pub table: ConnectorSpec,
     /// … and where that is.
-    pub place: Place,
+    pub place: OutputTarget,
     /// The chain that it is part of …
     pub chain: ChainId,
     /// … and how many subtasks that has.
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn a_topic_stays_the_same_place_when_a_broker_is_added() {
-        let at = |servers: &[&str]| Place {
+        let at = |servers: &[&str]| OutputTarget {
             what: "Kafka topic",
             name: "t".to_owned(),
             servers: servers.iter().map(ToString::to_string).collect(),
@@ -203,12 +203,15 @@ mod tests {
         let commit = Settlement { commit: Some(CommitMark { writers: mixed(), barrier: BarrierId(6) }), below: None };
         let back = Settlement { commit: None, below: Some(mixed()) };
         for (index, bears, committed, given_up) in [(0, 3, true, false), (0, 1, false, true), (1, 1, true, false)] {
-            let fate = |settlement: &Settlement, at| settlement.fate(subtask(index), Attempt(bears), at);
-            let expected = if committed { Fate::Committed } else { Fate::Undecided };
-            assert_eq!(fate(&commit, Some(BarrierId(6))), expected, "{index} {bears}");
-            assert_eq!((fate(&commit, Some(BarrierId(7))), fate(&commit, None)), (Fate::Undecided, Fate::Undecided));
-            let expected = if given_up { Fate::GivenUp } else { Fate::Undecided };
-            assert_eq!(fate(&back, Some(BarrierId(1))), expected, "{index} {bears}");
+            let decision = |settlement: &Settlement, at| settlement.decision(subtask(index), Attempt(bears), at);
+            let expected = if committed { Decision::Committed } else { Decision::Undecided };
+            assert_eq!(decision(&commit, Some(BarrierId(6))), expected, "{index} {bears}");
+            assert_eq!(
+                (decision(&commit, Some(BarrierId(7))), decision(&commit, None)),
+                (Decision::Undecided, Decision::Undecided)
+            );
+            let expected = if given_up { Decision::Aborted } else { Decision::Undecided };
+            assert_eq!(decision(&back, Some(BarrierId(1))), expected, "{index} {bears}");
         }
     }
 }

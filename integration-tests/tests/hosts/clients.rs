@@ -30,7 +30,7 @@ const KEPT: &str = "
     CREATE TABLE nowhere (sensor STRING, n BIGINT, total BIGINT) WITH ('connector' = 'blackhole');
     INSERT INTO nowhere SELECT sensor, COUNT(*), SUM(reading) FROM readings GROUP BY sensor;";
 /// A job that ends by itself.
-const NEXMARK: &str = include_str!("../../../crates/sql/tests/nexmark.sql");
+const NEXMARK: &str = include_str!("../../../crates/sql/tests/it/nexmark.sql");
 const SMALL: &str = "
     CREATE TABLE nowhere (auction BIGINT) WITH ('connector' = 'blackhole');
     INSERT INTO nowhere SELECT auction FROM bid;";

@@ -27,9 +27,9 @@ const READINGS: u64 = 2_000;
 type Rows = BTreeMap<String, i64>;
 
 /// Stops the cluster and removes it, whatever the outcome.
-struct Place;
+struct ClusterGuard;
 
-impl Drop for Place {
+impl Drop for ClusterGuard {
     fn drop(&mut self) {
         let _stopped = Command::new(binary_path("weir")).args(["cluster", "stop"]).env("WEIR_DIR", cluster()).output();
         let _removed = std::fs::remove_dir_all(PLACE);
@@ -161,7 +161,7 @@ fn run(command: &mut Command) {
 #[test]
 fn a_cluster_that_a_released_version_has_left_behind_goes_on() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/released");
-    let _place = Place;
+    let _place = ClusterGuard;
     if let Ok(version) = std::env::var("WEIR_RELEASE") {
         return leave(&version, &data);
     }

@@ -1,53 +1,65 @@
 //! Lists, of which a visitor gets what lies in their namespaces.
 
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;
 
-use super::Gate;
+use super::Authorizer;
 use super::requests::sees_level;
 use crate::event::Request as Asked;
 
-impl Gate {
-    pub(crate) async fn jobs(&self, visit: &Visit, request: pb::ListJobsRequest) -> Result<pb::ListJobsReply> {
-        let mut reply = self.ask(visit, request, Asked::Jobs).await?;
-        reply.jobs.retain(|job| visit.caller.rights.sees(&job.namespace));
+impl Authorizer {
+    pub(crate) async fn jobs(
+        &self,
+        call_context: &CallContext,
+        request: pb::ListJobsRequest,
+    ) -> Result<pb::ListJobsReply> {
+        let mut reply = self.ask(call_context, request, Asked::Jobs).await?;
+        reply.jobs.retain(|job| call_context.caller.rights.sees(&job.namespace));
         Ok(reply)
     }
 
     /// The leader leaves out the others itself: its limit counts what is left.
     pub(crate) async fn snapshots(
         &self,
-        visit: &Visit,
+        call_context: &CallContext,
         request: pb::ListSnapshotsRequest,
     ) -> Result<pb::ListSnapshotsReply> {
-        let rights = visit.caller.rights.clone();
-        self.ask(visit, request, |request, answer| Asked::Snapshots(request, rights, answer)).await
+        let rights = call_context.caller.rights.clone();
+        self.ask(call_context, request, |request, answer| Asked::Snapshots(request, rights, answer)).await
     }
 
-    pub(crate) async fn deleted(&self, visit: &Visit, request: pb::ListDeletedRequest) -> Result<pb::ListDeletedReply> {
-        let mut reply = self.ask(visit, request, Asked::Deleted).await?;
-        reply.snapshots.retain(|snapshot| visit.caller.rights.sees(&snapshot.namespace));
+    pub(crate) async fn deleted(
+        &self,
+        call_context: &CallContext,
+        request: pb::ListDeletedRequest,
+    ) -> Result<pb::ListDeletedReply> {
+        let mut reply = self.ask(call_context, request, Asked::Deleted).await?;
+        reply.snapshots.retain(|snapshot| call_context.caller.rights.sees(&snapshot.namespace));
         Ok(reply)
     }
 
-    pub(crate) async fn quotas(&self, visit: &Visit, request: pb::ListQuotasRequest) -> Result<pb::ListQuotasReply> {
-        let mut reply = self.ask(visit, request, Asked::Quotas).await?;
-        reply.quotas.retain(|quota| sees(visit, &quota.level));
+    pub(crate) async fn quotas(
+        &self,
+        call_context: &CallContext,
+        request: pb::ListQuotasRequest,
+    ) -> Result<pb::ListQuotasReply> {
+        let mut reply = self.ask(call_context, request, Asked::Quotas).await?;
+        reply.quotas.retain(|quota| sees(call_context, &quota.level));
         Ok(reply)
     }
 
     pub(crate) async fn policies(
         &self,
-        visit: &Visit,
+        call_context: &CallContext,
         request: pb::ListPoliciesRequest,
     ) -> Result<pb::ListPoliciesReply> {
-        let mut reply = self.ask(visit, request, Asked::Policies).await?;
-        reply.policies.retain(|policy| sees(visit, &policy.level));
+        let mut reply = self.ask(call_context, request, Asked::Policies).await?;
+        reply.policies.retain(|policy| sees(call_context, &policy.level));
         Ok(reply)
     }
 }
 
-fn sees(visit: &Visit, level: &str) -> bool {
-    visit.caller.rights.is_admin() || level.parse().is_ok_and(|level| sees_level(&visit.caller, &level))
+fn sees(call_context: &CallContext, level: &str) -> bool {
+    call_context.caller.rights.is_admin() || level.parse().is_ok_and(|level| sees_level(&call_context.caller, &level))
 }

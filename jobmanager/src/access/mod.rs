@@ -1,4 +1,4 @@
-//! Who may do what here: every request of a client passes the [`Gate`], by gRPC or HTTP.
+//! Who may do what here: every request of a client passes the [`Authorizer`], by gRPC or HTTP.
 //!
 //! [`weir_access`] has found out who asks, and that they may make such a call somewhere. The gate finds the job or snapshot among those
 //! that exist for them, checks their role there, and lets the request name it by its id: the leader behind it knows nothing of roles.
@@ -8,13 +8,13 @@
 pub(crate) mod issuer;
 mod keys;
 mod lists;
-mod reach;
 mod requests;
+mod scope;
 mod store;
 
 use std::sync::{Arc, OnceLock};
 
-use weir_access::{Caller, Door, Subject, Trail, Visit};
+use weir_access::{Authenticator, CallContext, Caller, Subject, Trail};
 use weir_coordination::metadata::{AccessChange, State};
 use weir_replication::Node;
 use weir_service::Shutdown;
@@ -27,13 +27,13 @@ use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::{LeaderHandle, gone};
 use crate::rpc::ask;
 use keys::Keys;
-pub(crate) use reach::Reach;
 pub(crate) use requests::{Made, Request};
+pub(crate) use scope::AccessScope;
 use store::Telling;
 
 /// Lets requests in, and keeps the audit; clones are the same one.
 #[derive(Clone)]
-pub(crate) struct Gate(Arc<Inner>);
+pub(crate) struct Authorizer(Arc<Inner>);
 
 struct Inner {
     config: AccessConfig,
@@ -46,7 +46,7 @@ struct Inner {
     telling: Telling,
 }
 
-impl Gate {
+impl Authorizer {
     /// The gate before a leader.
     ///
     /// # Errors
@@ -70,18 +70,18 @@ impl Gate {
         if !self.0.is_secured {
             return;
         }
-        let gate = self.clone();
+        let authorizer = self.clone();
         tokio::spawn(async move {
             let count = async {
                 loop {
-                    for record in gate.0.trail.counted().await {
-                        gate.note(record).await;
+                    for record in authorizer.0.trail.counted().await {
+                        authorizer.note(record).await;
                     }
                 }
             };
             tokio::select! {
                 () = shutdown.requested() => {}
-                () = gate.0.keys.keep_fresh(|| gate.tell_store()) => {}
+                () = authorizer.0.keys.keep_fresh(|| authorizer.tell_store()) => {}
                 () = count => {}
             }
         });
@@ -90,31 +90,33 @@ impl Gate {
     /// Asks the leader for what a visitor may have.
     ///
     /// # Errors
-    /// As [`Gate::admit`]; what the leader answers.
+    /// As [`Authorizer::admit`]; what the leader answers.
     pub(crate) async fn ask<R: Request, T: Made>(
         &self,
-        visit: &Visit,
+        call_context: &CallContext,
         request: R,
         asked: impl FnOnce(R, Answer<T>) -> Asked + Send + 'static,
     ) -> Result<T> {
         let leader = self.0.leader.clone();
-        self.pass(visit, request, |request| async move { ask(&leader, |to| Event::Request(asked(request, to))).await })
-            .await
+        self.pass(call_context, request, |request| async move {
+            ask(&leader, |to| Event::Request(asked(request, to))).await
+        })
+        .await
     }
 
     /// Does what a visitor may have.
     ///
     /// # Errors
-    /// As [`Gate::admit`] and [`Gate::audited`].
+    /// As [`Authorizer::admit`] and [`Authorizer::audited`].
     pub(crate) async fn pass<R: Request, T: Made, F: Future<Output = Result<T>> + Send + 'static>(
         &self,
-        visit: &Visit,
+        call_context: &CallContext,
         mut request: R,
         act: impl FnOnce(R) -> F,
     ) -> Result<T> {
-        let subject = self.admit(visit, &mut request).await?;
+        let subject = self.admit(call_context, &mut request).await?;
         let act = Box::pin(act(request));
-        if visit.call.is_audited { self.audited(visit, subject, act).await } else { act.await }
+        if call_context.call.is_audited { self.audited(call_context, subject, act).await } else { act.await }
     }
 
     /// Makes a request one that the visitor may have carried out, and says what it is about.
@@ -122,38 +124,38 @@ impl Gate {
     /// # Errors
     /// `PERMISSION_DENIED`; `NOT_FOUND`, also for what lies in a namespace that is not theirs; `INVALID_ARGUMENT` for what cannot be a
     /// name; `NOT_LEADER`.
-    pub(crate) async fn admit(&self, visit: &Visit, request: &mut impl Request) -> Result<Subject> {
+    pub(crate) async fn admit(&self, call_context: &CallContext, request: &mut impl Request) -> Result<Subject> {
         let mut parts = request.parts();
         parts.check_names()?;
-        if !visit.caller.is_checked() && self.0.config.roots.is_empty() {
+        if !call_context.caller.is_checked() && self.0.config.roots.is_empty() {
             return Ok(Subject::default());
         }
         // Whoever has a token has caught up with the leader at the door.
-        let looks = visit.call.is_audited || parts.names_path();
-        if looks && visit.caller.rights.is_admin() {
+        let looks = call_context.call.is_audited || parts.names_path();
+        if looks && call_context.caller.rights.is_admin() {
             self.0.leader.events().await?;
         }
         let mut subject = Subject::default();
-        let mut admitted = parts.own(&visit.caller, &mut subject);
-        if admitted.is_ok() && (looks || !visit.caller.rights.is_admin()) {
-            admitted = match self.state(|state| parts.fence(visit, state, &mut subject))? {
-                Ok(Some(path)) => self.reach(visit, &subject.namespace).directory(path).await,
+        let mut admitted = parts.own(&call_context.caller, &mut subject);
+        if admitted.is_ok() && (looks || !call_context.caller.rights.is_admin()) {
+            admitted = match self.state(|state| parts.fence(call_context, state, &mut subject))? {
+                Ok(Some(path)) => self.reach(call_context, &subject.namespace).directory(path).await,
                 fenced => fenced.map(drop),
             };
         }
         match admitted {
             Ok(()) => Ok(subject),
-            Err(error) if visit.call.is_audited || Outcome::of_error(error.code) == Outcome::Refused => {
-                Err(self.refuse(visit, &subject, error).await)
+            Err(error) if call_context.call.is_audited || Outcome::of_error(error.code) == Outcome::Refused => {
+                Err(self.refuse(call_context, &subject, error).await)
             }
             Err(error) => Err(error),
         }
     }
 
     /// Takes note of a refusal, which comes back.
-    pub(crate) async fn refuse(&self, visit: &Visit, subject: &Subject, error: Error) -> Error {
-        if visit.caller.is_checked() {
-            self.refused(visit.record(subject, Outcome::Refused, &error.message)).await;
+    pub(crate) async fn refuse(&self, call_context: &CallContext, subject: &Subject, error: Error) -> Error {
+        if call_context.caller.is_checked() {
+            self.refused(call_context.record(subject, Outcome::Refused, &error.message)).await;
         }
         error
     }
@@ -164,31 +166,31 @@ impl Gate {
     /// `NOT_LEADER`; whatever it fails with.
     pub(crate) async fn audited<T: Made>(
         &self,
-        visit: &Visit,
+        call_context: &CallContext,
         subject: Subject,
         act: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        if !visit.caller.is_checked() {
+        if !call_context.caller.is_checked() {
             return act.await;
         }
-        let (gate, visit) = (self.clone(), visit.clone());
+        let (authorizer, call_context) = (self.clone(), call_context.clone());
         let audited = tokio::spawn(async move {
-            let begun = visit.record(&subject, Outcome::Begun, "");
-            gate.change(AccessChange::Record(begun.clone())).await?;
+            let begun = call_context.record(&subject, Outcome::Begun, "");
+            authorizer.change(AccessChange::Record(begun.clone())).await?;
             let result = act.await;
             let ended = match &result {
-                Ok(reply) => visit.record(&subject, Outcome::Done, &reply.made()),
-                Err(error) => visit.record(&subject, Outcome::of_error(error.code), for_others(error)),
+                Ok(reply) => call_context.record(&subject, Outcome::Done, &reply.made()),
+                Err(error) => call_context.record(&subject, Outcome::of_error(error.code), for_others(error)),
             };
-            gate.note(AuditRecord { id: begun.id, at: begun.at, ..ended }).await;
+            authorizer.note(AuditRecord { id: begun.id, at: begun.at, ..ended }).await;
             result
         });
         audited.await.unwrap_or_else(|_| Err(gone()))
     }
 
     /// What a visitor's jobs and snapshots may touch in a namespace.
-    pub(crate) fn reach(&self, visit: &Visit, namespace: &str) -> Reach {
-        Reach::new(&self.0.config, visit.caller.clone(), namespace)
+    pub(crate) fn reach(&self, call_context: &CallContext, namespace: &str) -> AccessScope {
+        AccessScope::new(&self.0.config, call_context.caller.clone(), namespace)
     }
 
     /// Commits a change.
@@ -221,7 +223,7 @@ pub(crate) fn for_others(error: &Error) -> &str {
     error.message.split_once(", found").map_or(&error.message, |(expected, _)| expected)
 }
 
-impl Door for Gate {
+impl Authenticator for Authorizer {
     async fn catch_up(&self, token: &Secret) -> Result<()> {
         // The first admin gets in while nobody leads, as one at the machine does.
         if self.0.keys.is_admins(token) {

@@ -3,7 +3,7 @@
 //! Invariant: to whoever has no role in a namespace, what lies there is answered as what does not exist is.
 
 use tokio::sync::watch;
-use weir_access::{Caller, Subject, Visit, tokens};
+use weir_access::{CallContext, Caller, Subject, tokens};
 use weir_coordination::metadata::{DeletedRecord, State};
 use weir_proto::pb::access::v1 as access;
 use weir_proto::pb::client::v1 as pb;
@@ -116,35 +116,41 @@ impl<'a> Parts<'a> {
     }
 
     /// Checks the caller's role where the thing lies; a directory that is named comes back, to be held against the roots there.
-    pub(super) fn fence(self, visit: &Visit, state: &State, subject: &mut Subject) -> Result<Option<&'a mut String>> {
+    pub(super) fn access_check(
+        self,
+        call_context: &CallContext,
+        state: &State,
+        subject: &mut Subject,
+    ) -> Result<Option<&'a mut String>> {
         let request = self.request_id.and_then(|id| RequestId::new(id.as_str()).ok());
         let answered = request.and_then(|request| state.requests.get(&request)).map(|answered| &answered.reply);
-        let mut fence = Fence { caller: &visit.caller, role: visit.call.role(), state, subject };
+        let mut access_check =
+            AccessCheck { caller: &call_context.caller, role: call_context.call.role(), state, subject };
         match self.about {
             About::Cluster(_) => {}
-            About::Job(text, namespace) => fence.job(text, namespace)?,
+            About::Job(text, namespace) => access_check.job(text, namespace)?,
             About::Snapshot { text, namespace, is_own } => {
                 // By its first try it may be gone, or bear another name.
                 let first = answered.and_then(|reply| reply.as_ref().ok()?.snapshot.as_ref());
                 let meant = first.map_or_else(|| text.clone(), ToString::to_string);
-                if let Some((id, lies_in)) = fence.snapshot(&meant, namespace.as_deref(), is_own)? {
+                if let Some((id, lies_in)) = access_check.snapshot(&meant, namespace.as_deref(), is_own)? {
                     (*text, *namespace) = (id, Some(lies_in));
                 }
             }
             About::New { namespace, from, .. } => {
-                fence.check(&or_default(namespace.clone()))?;
+                access_check.check(&or_default(namespace.clone()))?;
                 match from {
                     // The leader has its answer, though the snapshot may be gone. Should it have forgotten, this means none.
-                    Some(from) if answered.is_some() && visit.call.is_audited => from.clear(),
-                    Some(from) => return fence.restore(from, namespace),
+                    Some(from) if answered.is_some() && call_context.call.is_audited => from.clear(),
+                    Some(from) => return access_check.restore(from, namespace),
                     None => {}
                 }
             }
             About::List { namespace, level, .. } => {
                 namespace
                     .filter(|namespace| !namespace.is_empty())
-                    .map_or(Ok(()), |namespace| fence.check(namespace))?;
-                level.map_or(Ok(()), |level| fence.level(level))?;
+                    .map_or(Ok(()), |namespace| access_check.check(namespace))?;
+                level.map_or(Ok(()), |level| access_check.level(level))?;
             }
         }
         Ok(self.directory)
@@ -152,14 +158,14 @@ impl<'a> Parts<'a> {
 }
 
 /// Finds things as they are for a caller.
-struct Fence<'a> {
+struct AccessCheck<'a> {
     caller: &'a Caller,
     role: Role,
     state: &'a State,
     subject: &'a mut Subject,
 }
 
-impl Fence<'_> {
+impl AccessCheck<'_> {
     fn check(&mut self, namespace: &str) -> Result<()> {
         namespace.clone_into(&mut self.subject.namespace);
         self.caller.check_role(self.role, namespace)

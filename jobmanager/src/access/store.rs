@@ -12,8 +12,8 @@ use weir_types::access::Secret;
 use weir_types::ids::JobId;
 use weir_types::{Error, Result};
 
-use super::Gate;
-use super::reach::{stream, tables};
+use super::Authorizer;
+use super::scope::{stream, tables};
 
 /// How often the store is told what it knows, for it may have been replaced; and how often one that does not answer is tried.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ pub(super) struct Telling {
     tried: watch::Sender<(u64, bool)>,
 }
 
-impl Gate {
+impl Authorizer {
     /// The keyring may have changed.
     pub(crate) fn tell_store(&self) {
         self.0.telling.made.send_modify(|made| *made += 1);

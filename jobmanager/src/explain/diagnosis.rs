@@ -154,8 +154,8 @@ fn subtask_of(event: &LogEvent) -> Option<SubtaskKey> {
 
 /// The part of a snapshot that took the longest, if it took long.
 fn slowest_part(entry: &SnapshotEntry, names: &Names<'_>) -> Option<String> {
-    type Part = (&'static str, fn(&SnapshotTimings) -> u64, &'static str);
-    const PARTS: [Part; 4] = [
+    type TimedPhase = (&'static str, fn(&SnapshotTimings) -> u64, &'static str);
+    const PARTS: [TimedPhase; 4] = [
         ("start delay", |t| t.start_delay_us, "the barrier waited behind data that was still to be processed"),
         (
             "alignment",
@@ -165,7 +165,7 @@ fn slowest_part(entry: &SnapshotEntry, names: &Names<'_>) -> Option<String> {
         ("synchronous part", |t| t.sync_us, "much state was frozen at once; nothing was processed meanwhile"),
         ("asynchronous part", |t| t.async_us, "writing the files, or the sink's flush, is slow; processing went on"),
     ];
-    let slowest = |(name, time, why): Part| -> Option<(u64, &SubtaskShare, &str, &str)> {
+    let slowest = |(name, time, why): TimedPhase| -> Option<(u64, &SubtaskShare, &str, &str)> {
         let share = entry.shares.iter().max_by_key(|share| time(&share.timings))?;
         Some((time(&share.timings), share, name, why))
     };

@@ -35,11 +35,11 @@ impl Leader {
             Effect::JobChanged(job) => self.on_job_changed(&job),
             Effect::JobOver(job) => {
                 self.watches.remove(&job);
-                self.gate.tell_store();
+                self.authorizer.tell_store();
             }
             Effect::SnapshotEnded(snapshot) => {
                 self.copying.remove(&snapshot);
-                self.answer_settled(&snapshot);
+                self.answer_inherited_snapshot(&snapshot);
             }
             Effect::RemovalTried(snapshot) => self.answer_deletion(&snapshot),
             Effect::Copy(entry) => self.copy(*entry),
@@ -77,7 +77,7 @@ impl Leader {
             Effect::RollBack { record, restored, placements, prepared } => self.decide(async move {
                 let ready = async {
                     output::commit_restored(&store, &record, &restored).await?;
-                    output::settle(&store, &record, &record.rollback()).await?;
+                    output::resolve_output(&store, &record, &record.rollback()).await?;
                     output::put_markers(&record).await
                 };
                 let prepared = ready.await.map(|()| prepared);
@@ -88,7 +88,7 @@ impl Leader {
                 Decide::SplitsFound { job: record.id, attempt: record.attempt, found }
             }),
             Effect::SettleOutput(record, settlement) => self.decide(async move {
-                let settled = output::settle(&store, &record, &settlement).await;
+                let settled = output::resolve_output(&store, &record, &settlement).await;
                 // Until the settlement is recorded, a new leader repeats this step. Otherwise the next run of the job could
                 // start from old offsets and repeat its exactly-once output.
                 if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {

@@ -13,7 +13,7 @@ use weir_types::snapshot::{Annotations, SnapshotKind, SnapshotState, StopMode};
 use weir_types::{Code, Error, Result, location};
 
 use super::{Leader, Then, answer};
-use crate::access::{self, Reach};
+use crate::access::{self, AccessScope};
 use crate::event::{Answer, Event, RefusedRestore, Request};
 use crate::planning;
 
@@ -91,7 +91,7 @@ impl Leader {
         Ok(job)
     }
 
-    fn submit(&mut self, request: pb::SubmitRequest, reach: Reach, to: Answer<pb::SubmitReply>) {
+    fn submit(&mut self, request: pb::SubmitRequest, reach: AccessScope, to: Answer<pb::SubmitReply>) {
         let id = match request_id(&request.request_id) {
             Ok(id) => id,
             Err(error) => return answer(to, Err(error)),
@@ -171,7 +171,7 @@ impl Leader {
         match &result {
             Ok(reply) => {
                 tracing::info!(%job, name = reply.name, "job accepted");
-                self.gate.tell_store();
+                self.authorizer.tell_store();
                 failpoint::reach("job.accepted");
             }
             Err(error) => tracing::warn!(%job, code = %error.code, %error, "job refused"),

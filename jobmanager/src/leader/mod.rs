@@ -46,7 +46,7 @@ use weir_types::Result;
 use weir_types::ids::{ClusterId, JobId, RequestId, SnapshotId, TaskManagerId, Term};
 use weir_types::quota::QuotaLevel;
 
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::metadata::{self, Machine};
 use crate::config::Config;
 use crate::event::{Answer, Event, RefusedRestore};
@@ -95,7 +95,7 @@ pub(crate) struct Leader {
     node: Node<Machine>,
     store: StoreClient,
     planner: Planner,
-    gate: Gate,
+    authorizer: Authorizer,
     events: mpsc::Sender<Event>,
     /// Requested when another JobManager leads, or this one ends: work in progress is given up.
     leadership: Shutdown,

@@ -24,7 +24,7 @@ impl Leader {
             let level = self.state(|state| state.find_level(&request.level))?;
             let (id, by) = (request_id(&request.request_id)?, request.owner.clone());
             let policy = checked_policy(request)?;
-            self.check_settled(&id, &level)?;
+            self.reject_concurrent_change(&id, &level)?;
             Ok((id, level, by, policy))
         };
         match checked() {
@@ -61,7 +61,7 @@ impl Leader {
     pub(super) fn remove_policy(&mut self, request: pb::RemovePolicyRequest, to: Answer<pb::Policy>) {
         let found = request_id(&request.request_id)
             .and_then(|id| self.state(|state| state.find_level(&request.level)).map(|level| (id, level)))
-            .and_then(|(id, level)| self.check_settled(&id, &level).map(|()| (id, level)))
+            .and_then(|(id, level)| self.reject_concurrent_change(&id, &level).map(|()| (id, level)))
             .and_then(|(id, level)| self.removable(&id, &level).map(|policy| (id, level, policy)));
         match found {
             Ok((id, level, policy)) => {
@@ -91,7 +91,7 @@ impl Leader {
 
     /// Refuses a change while another one of the same policy is being committed: both would be answered with what the last of them
     /// has left. A retry is no other one.
-    fn check_settled(&self, id: &RequestId, level: &QuotaLevel) -> Result<()> {
+    fn reject_concurrent_change(&self, id: &RequestId, level: &QuotaLevel) -> Result<()> {
         let changes = |then: &Then| match then {
             Then::PolicySet(by, other, _) | Then::PolicyRemoved(by, other, ..) => other == level && by != id,
             _ => false,

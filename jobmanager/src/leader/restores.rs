@@ -9,7 +9,7 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::{Error, Result};
 
 use super::{Leader, answer};
-use crate::access::Reach;
+use crate::access::AccessScope;
 use crate::event::{Answer, Event, RefusedRestore};
 use crate::planning;
 use crate::snapshots::roots::Roots;
@@ -35,7 +35,12 @@ impl Leader {
     }
 
     /// Answers with what a restore would do, and does nothing.
-    pub(super) fn plan_restore(&self, request: pb::SubmitRequest, reach: Reach, to: Answer<pb::PlanRestoreReply>) {
+    pub(super) fn plan_restore(
+        &self,
+        request: pb::SubmitRequest,
+        reach: AccessScope,
+        to: Answer<pb::PlanRestoreReply>,
+    ) {
         let restoring = match self.restoring(&request) {
             Ok(Some(restoring)) => restoring,
             Ok(None) => return answer(to, Err(Error::invalid("there is no snapshot to plan the restore of"))),

@@ -90,8 +90,8 @@ impl Leader {
     pub(super) fn send(&mut self, to: &TaskManagerId, session: SessionId, mut message: ToTaskManager) {
         let Some(open) = self.sessions.get(to).filter(|open| open.id == session) else { return };
         if let ToTaskManager::Deploy(deployment) = &mut message {
-            deployment.store_address.token = self.gate.token_of(&deployment.job);
-            deployment.roots = self.gate.roots_of(&deployment.job);
+            deployment.store_address.token = self.authorizer.token_of(&deployment.job);
+            deployment.roots = self.authorizer.roots_of(&deployment.job);
             self.hosts.note(&deployment.job, &deployment.placements);
         }
         if open.outbound.try_send(message).is_err() {

@@ -26,7 +26,7 @@ impl Leader {
     }
 
     /// Answers whoever has asked again for a snapshot that an earlier JobManager had left in flight.
-    pub(super) fn answer_settled(&mut self, snapshot: &SnapshotId) {
+    pub(super) fn answer_inherited_snapshot(&mut self, snapshot: &SnapshotId) {
         let under_way = |state| matches!(state, SnapshotState::Queued | SnapshotState::InProgress);
         if self.entry(snapshot).is_none_or(|entry| under_way(entry.state)) {
             return;

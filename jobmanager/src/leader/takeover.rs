@@ -19,7 +19,7 @@ use weir_types::{Error, Result};
 use super::Leader;
 use super::clock::Clock;
 use super::commits::Commits;
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::metadata::{Machine, propose};
 use crate::config::Config;
 use crate::event::Event;
@@ -42,7 +42,7 @@ impl Leader {
         node: Node<Machine>,
         store: StoreClient,
         events: mpsc::Sender<Event>,
-        (planner, gate): (Planner, Gate),
+        (planner, authorizer): (Planner, Authorizer),
         leadership: Shutdown,
     ) -> Result<Self> {
         let (checkpoint_root, savepoint_root) = config.snapshot_roots()?;
@@ -60,11 +60,11 @@ impl Leader {
             if node.read(|machine| machine.0.access.job_key.is_none()) {
                 propose(&node, &Command::Access(Box::new(AccessChange::UseJobKey(tokens::draw()?)))).await??;
             }
-            let (gate, store, leadership) = (gate.clone(), store.clone(), leadership.clone());
+            let (authorizer, store, leadership) = (authorizer.clone(), store.clone(), leadership.clone());
             tokio::spawn(async move {
                 tokio::select! {
                     () = leadership.requested() => {}
-                    () = gate.keep_store_told(&store) => {}
+                    () = authorizer.keep_store_told(&store) => {}
                 }
             });
         }
@@ -74,7 +74,7 @@ impl Leader {
             untold: VecDeque::new(),
             is_telling: false,
             planner,
-            gate,
+            authorizer,
             leadership,
             checkpoint_root,
             savepoint_root,

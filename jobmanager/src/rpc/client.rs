@@ -7,7 +7,7 @@ use futures::Stream;
 use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::pb::access::v1 as logins;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
@@ -17,7 +17,7 @@ use weir_types::{Error, Result};
 
 use super::statements::{Replies, Statements};
 use super::{ask, status, tokens};
-use crate::access::{self, Gate, Made, Reach};
+use crate::access::{self, AccessScope, Authorizer, Made};
 use crate::cluster::members;
 use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::LeaderHandle;
@@ -29,7 +29,7 @@ const COALESCE: Duration = Duration::from_millis(50);
 const PART_BYTES: usize = 1 << 20;
 
 pub(super) struct Service {
-    pub(super) gate: Gate,
+    pub(super) authorizer: Authorizer,
     pub(super) leader: LeaderHandle,
     pub(super) planner: Planner,
     pub(super) members: members::Service,
@@ -44,19 +44,19 @@ impl Service {
         request: Request<R>,
         asked: impl FnOnce(R, Answer<T>) -> Asked + Send + 'static,
     ) -> Result<Response<T>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.ask(&visit, request, asked).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.ask(&call_context, request, asked).await)
     }
 
     /// The same for a script, which is to touch no more than the caller may.
     async fn ask_to_plan<T: Made>(
         &self,
         request: Request<pb::SubmitRequest>,
-        asked: fn(Box<pb::SubmitRequest>, Reach, Answer<T>) -> Asked,
+        asked: fn(Box<pb::SubmitRequest>, AccessScope, Answer<T>) -> Asked,
     ) -> Result<Response<T>, Status> {
-        let (gate, visit) = (self.gate.clone(), Visit::of(&request).map_err(status)?);
+        let (authorizer, call_context) = (self.authorizer.clone(), CallContext::of(&request).map_err(status)?);
         self.ask(request, move |request, answer| {
-            let reach = gate.reach(&visit, &request.namespace);
+            let reach = authorizer.reach(&call_context, &request.namespace);
             asked(Box::new(request), reach, answer)
         })
         .await
@@ -76,9 +76,9 @@ impl Client for Service {
     }
 
     async fn explain(&self, request: Request<pb::SubmitRequest>) -> Result<Response<pb::ExplainReply>, Status> {
-        let (visit, mut request) = visited(request)?;
-        self.gate.admit(&visit, &mut request).await.map_err(status)?;
-        let reach = self.gate.reach(&visit, &request.namespace);
+        let (call_context, mut request) = visited(request)?;
+        self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
+        let reach = self.authorizer.reach(&call_context, &request.namespace);
         let planned = self.planner.plan(&request, &reach).await.map_err(status)?;
         Ok(Response::new(pb::ExplainReply {
             text: planned.shown + &planned.explain,
@@ -95,8 +95,8 @@ impl Client for Service {
     type ExecuteStream = Replies;
 
     async fn execute(&self, request: Request<pb::ExecuteRequest>) -> Result<Response<Replies>, Status> {
-        let (visit, request) = visited(request)?;
-        let replies = self.statements.execute(visit, request).await.map_err(status)?;
+        let (call_context, request) = visited(request)?;
+        let replies = self.statements.execute(call_context, request).await.map_err(status)?;
         let shutdown = self.shutdown.clone();
         let replies = futures::StreamExt::take_until(replies, async move { shutdown.requested().await });
         Ok(Response::new(Box::pin(replies)))
@@ -110,8 +110,8 @@ impl Client for Service {
     }
 
     async fn list_jobs(&self, request: Request<pb::ListJobsRequest>) -> Result<Response<pb::ListJobsReply>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.jobs(&visit, request).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.jobs(&call_context, request).await)
     }
 
     async fn describe_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
@@ -156,8 +156,8 @@ impl Client for Service {
         &self,
         request: Request<pb::ListSnapshotsRequest>,
     ) -> Result<Response<pb::ListSnapshotsReply>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.snapshots(&visit, request).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.snapshots(&call_context, request).await)
     }
 
     type StreamSnapshotsStream = Listing;
@@ -197,8 +197,8 @@ impl Client for Service {
         &self,
         request: Request<pb::ListQuotasRequest>,
     ) -> Result<Response<pb::ListQuotasReply>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.quotas(&visit, request).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.quotas(&call_context, request).await)
     }
 
     async fn verify_snapshot(
@@ -233,8 +233,8 @@ impl Client for Service {
         &self,
         request: Request<pb::ListDeletedRequest>,
     ) -> Result<Response<pb::ListDeletedReply>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.deleted(&visit, request).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.deleted(&call_context, request).await)
     }
 
     async fn collect_garbage(
@@ -256,8 +256,8 @@ impl Client for Service {
         &self,
         request: Request<pb::ListPoliciesRequest>,
     ) -> Result<Response<pb::ListPoliciesReply>, Status> {
-        let (visit, request) = visited(request)?;
-        reply(self.gate.policies(&visit, request).await)
+        let (call_context, request) = visited(request)?;
+        reply(self.authorizer.policies(&call_context, request).await)
     }
 
     async fn list_members(
@@ -271,16 +271,18 @@ impl Client for Service {
         &self,
         request: Request<pb::AddMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        let ((visit, request), members) = (visited(request)?, self.members.clone());
-        reply(self.gate.pass(&visit, request, |request| async move { members.add(request).await }).await)
+        let ((call_context, request), members) = (visited(request)?, self.members.clone());
+        reply(self.authorizer.pass(&call_context, request, |request| async move { members.add(request).await }).await)
     }
 
     async fn remove_member(
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        let ((visit, request), members) = (visited(request)?, self.members.clone());
-        reply(self.gate.pass(&visit, request, |request| async move { members.remove(request).await }).await)
+        let ((call_context, request), members) = (visited(request)?, self.members.clone());
+        reply(
+            self.authorizer.pass(&call_context, request, |request| async move { members.remove(request).await }).await,
+        )
     }
 
     async fn who_am_i(&self, request: Request<logins::WhoAmIRequest>) -> Result<Response<logins::Identity>, Status> {
@@ -291,9 +293,13 @@ impl Client for Service {
         &self,
         request: Request<logins::CreateTokenRequest>,
     ) -> Result<Response<logins::TokenReply>, Status> {
-        let (visit, request) = visited(request)?;
+        let (call_context, request) = visited(request)?;
         reply(
-            self.gate.pass(&visit, request, |request| tokens::create(self.gate.clone(), visit.clone(), request)).await,
+            self.authorizer
+                .pass(&call_context, request, |request| {
+                    tokens::create(self.authorizer.clone(), call_context.clone(), request)
+                })
+                .await,
         )
     }
 
@@ -301,16 +307,20 @@ impl Client for Service {
         &self,
         _request: Request<logins::ListTokensRequest>,
     ) -> Result<Response<logins::ListTokensReply>, Status> {
-        reply(tokens::list(&self.gate, &self.leader).await)
+        reply(tokens::list(&self.authorizer, &self.leader).await)
     }
 
     async fn revoke_token(
         &self,
         request: Request<logins::RevokeTokenRequest>,
     ) -> Result<Response<logins::TokenReply>, Status> {
-        let (visit, request) = visited(request)?;
+        let (call_context, request) = visited(request)?;
         reply(
-            self.gate.pass(&visit, request, |request| tokens::revoke(self.gate.clone(), visit.clone(), request)).await,
+            self.authorizer
+                .pass(&call_context, request, |request| {
+                    tokens::revoke(self.authorizer.clone(), call_context.clone(), request)
+                })
+                .await,
         )
     }
 
@@ -318,7 +328,7 @@ impl Client for Service {
         &self,
         request: Request<logins::ListAuditRequest>,
     ) -> Result<Response<logins::ListAuditReply>, Status> {
-        reply(tokens::audit(&self.gate, &self.leader, request.into_inner()).await)
+        reply(tokens::audit(&self.authorizer, &self.leader, request.into_inner()).await)
     }
 }
 
@@ -338,8 +348,8 @@ fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshots
 }
 
 /// Who asks, and what for.
-fn visited<T>(request: Request<T>) -> Result<(Visit, T), Status> {
-    Ok((Visit::of(&request).map_err(status)?, request.into_inner()))
+fn visited<T>(request: Request<T>) -> Result<(CallContext, T), Status> {
+    Ok((CallContext::of(&request).map_err(status)?, request.into_inner()))
 }
 
 fn reply<T>(result: Result<T>) -> Result<Response<T>, Status> {

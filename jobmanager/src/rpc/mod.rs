@@ -20,7 +20,7 @@ use weir_proto::to_status;
 use weir_service::Shutdown;
 use weir_types::{Code, Error, Result};
 
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::members;
 use crate::event::{Answer, Event};
 use crate::handle::{LeaderHandle, gone};
@@ -43,7 +43,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Serves clients, TaskManagers and other JobManagers until shutdown is requested.
 pub(crate) async fn serve(
     listener: Listener,
-    gate: Gate,
+    authorizer: Authorizer,
     handle: LeaderHandle,
     planner: Planner,
     members: members::Service,
@@ -51,14 +51,14 @@ pub(crate) async fn serve(
 ) -> Result<()> {
     let results = Results::default();
     let statements = Statements {
-        gate: gate.clone(),
+        authorizer: authorizer.clone(),
         leader: handle.clone(),
         planner: planner.clone(),
         results: results.clone(),
         node: planner.node(),
     };
     let clients = client::Service {
-        gate: gate.clone(),
+        authorizer: authorizer.clone(),
         leader: handle.clone(),
         planner,
         members: members.clone(),
@@ -75,7 +75,7 @@ pub(crate) async fn serve(
     let requested = shutdown.clone();
     let server = grpc::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .add_service(Guarded::new(clients, gate))
+        .add_service(Guarded::new(clients, authorizer))
         .add_service(only(Whom::TaskManagers, task_managers))
         .add_service(only(Whom::TaskManagers, ResultsServer::new(results).max_decoding_message_size(MESSAGE_BYTES_MAX)))
         .add_service(members.server())

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::{Stream, StreamExt, stream};
 use tokio::runtime::Handle;
 use tonic::Status;
-use weir_access::{Subject, Visit};
+use weir_access::{CallContext, Subject};
 use weir_coordination::metadata::{Declare, JobRecord};
 use weir_net::{Dial, Whom};
 use weir_proto::pb::client::v1 as pb;
@@ -28,7 +28,7 @@ use weir_types::{Code, Error, Result};
 
 use super::results::{Results, Waiting};
 use super::{ask, status};
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::metadata::Machine;
 use crate::event::{Event, Request as Asked};
 use crate::handle::LeaderHandle;
@@ -51,7 +51,7 @@ pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<pb::ExecuteReply, Sta
 
 /// Carries out statements.
 pub(super) struct Statements {
-    pub(super) gate: Gate,
+    pub(super) authorizer: Authorizer,
     pub(super) leader: LeaderHandle,
     pub(super) planner: Planner,
     pub(super) results: Results,
@@ -59,8 +59,8 @@ pub(super) struct Statements {
 }
 
 impl Statements {
-    pub(super) async fn execute(&self, visit: Visit, mut request: pb::ExecuteRequest) -> Result<Replies> {
-        self.gate.admit(&visit, &mut request).await?;
+    pub(super) async fn execute(&self, call_context: CallContext, mut request: pb::ExecuteRequest) -> Result<Replies> {
+        self.authorizer.admit(&call_context, &mut request).await?;
         // The leader knows all that was declared before.
         self.leader.events().await?;
         let waiting = self.results.wait();
@@ -84,12 +84,13 @@ impl Statements {
             let done = pb::StatementDone { session: submission.session, ..pb::StatementDone::default() };
             return Ok(replies(vec![Said::Done(done)]));
         }
-        let mut planned = self.planner.plan(&submission, &self.gate.reach(&visit, &submission.namespace)).await?;
+        let mut planned =
+            self.planner.plan(&submission, &self.authorizer.reach(&call_context, &submission.namespace)).await?;
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
             let (namespace, owner) = (submission.namespace.clone(), submission.owner.clone());
             let declare = Declare { request: Some(declares), namespace, owner, changes };
-            self.declare(&visit, declare).await?;
+            self.declare(&call_context, declare).await?;
         }
         let explained = if planned.is_explain { planned.explain.as_str() } else { "" };
         let done = pb::StatementDone {
@@ -109,14 +110,14 @@ impl Statements {
         }
         let name = planned.graph.as_ref().map(|graph| graph.name.as_str()).unwrap_or_default();
         let subject = Subject { namespace: or_default(submission.namespace.clone()), target: format!("job {name}") };
-        if let Err(error) = visit.caller.check_role(Role::Developer, &subject.namespace) {
-            return Err(self.gate.refuse(&visit, &subject, error).await);
+        if let Err(error) = call_context.caller.check_role(Role::Developer, &subject.namespace) {
+            return Err(self.authorizer.refuse(&call_context, &subject, error).await);
         }
         let mut job = started(&planned);
         let is_sorted_at_end = !job.order.is_empty() && !planned.presentation.is_in_time_order && job.limit.is_none();
         let kept = self.planner.keep(&submission.request_id, planned);
         let (submitted, query) =
-            self.submit((visit, subject), submission, kept, waiting, is_query.then(|| done.clone())).await?;
+            self.submit((call_context, subject), submission, kept, waiting, is_query.then(|| done.clone())).await?;
         // The submission repeats the planner's warnings, and adds those of the connectors.
         job.warnings.retain(|warning| !submitted.warnings.contains(warning));
         job.warnings.extend(submitted.warnings);
@@ -132,7 +133,7 @@ impl Statements {
     }
 
     /// Changes what is declared, if the visitor may: what is there already must be their own.
-    async fn declare(&self, visit: &Visit, declare: Declare) -> Result<()> {
+    async fn declare(&self, call_context: &CallContext, declare: Declare) -> Result<()> {
         let changed = declare.changes.iter().map(|change| match change {
             DeclarationChange::Create(new) => (new.kind, &new.name, true),
             DeclarationChange::Replace(new) => (new.kind, &new.name, false),
@@ -140,37 +141,39 @@ impl Statements {
         });
         let target = changed.clone().map(|(kind, name, _)| format!("{kind} {name}")).collect::<Vec<_>>().join(", ");
         let subject = Subject { namespace: or_default(declare.namespace.clone()), target };
-        let checked = visit.caller.check_role(Role::Developer, &subject.namespace).and_then(|()| {
+        let checked = call_context.caller.check_role(Role::Developer, &subject.namespace).and_then(|()| {
             changed.filter(|(.., is_new)| !is_new).try_for_each(|(kind, name, _)| {
                 let owner = self.node.read(|machine| machine.0.declared.owner(&subject.namespace, kind, name));
-                owner.map_or(Ok(()), |owner| visit.caller.check_own(&format!("{kind} {name}"), Some(&owner)))
+                owner.map_or(Ok(()), |owner| call_context.caller.check_own(&format!("{kind} {name}"), Some(&owner)))
             })
         });
         if let Err(error) = checked {
-            return Err(self.gate.refuse(visit, &subject, error).await);
+            return Err(self.authorizer.refuse(call_context, &subject, error).await);
         }
         let leader = self.leader.clone();
         let declared =
             async move { ask(&leader, |answer| Event::Request(Asked::Declare(Box::new(declare), answer))).await };
-        self.gate.audited(visit, subject, declared).await
+        self.authorizer.audited(call_context, subject, declared).await
     }
 
     /// Submits a job, also if the client goes away meanwhile: that of a query, which nobody takes then, is cancelled as soon as it is there.
     /// Only queries have something to say when they are `done`.
     async fn submit(
         &self,
-        (visit, subject): (Visit, Subject),
+        (call_context, subject): (CallContext, Subject),
         submission: pb::SubmitRequest,
         kept: Ahead,
         waiting: Waiting,
         done: Option<Said>,
     ) -> Result<(pb::SubmitReply, Query)> {
         let (leader, node, runtime) = (self.leader.clone(), self.node.clone(), Handle::current());
-        let (gate, to_leader, reach) = (self.gate.clone(), leader.clone(), self.gate.reach(&visit, &subject.namespace));
+        let (authorizer, to_leader, reach) =
+            (self.authorizer.clone(), leader.clone(), self.authorizer.reach(&call_context, &subject.namespace));
         let submitted = tokio::spawn(async move {
             let _kept = kept;
             let asked = move |answer| Event::Request(Asked::Submit(Box::new(submission), reach, answer));
-            let submitted = gate.audited(&visit, subject, async move { ask(&to_leader, asked).await }).await?;
+            let submitted =
+                authorizer.audited(&call_context, subject, async move { ask(&to_leader, asked).await }).await?;
             let job = JobId::new(submitted.job_id.clone())?;
             Ok::<_, Error>((submitted, Query { job, waiting, done, node, leader, runtime }))
         });

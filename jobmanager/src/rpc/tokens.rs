@@ -1,12 +1,12 @@
 //! Tokens and the audit, as admins ask for them.
 
-use weir_access::{Caller, Visit};
+use weir_access::{CallContext, Caller};
 use weir_coordination::metadata::AccessChange;
 use weir_proto::pb::access::v1 as pb;
 use weir_types::access::{AuditRecord, Outcome, Token, TokenHash};
 use weir_types::{Code, Error, Result};
 
-use crate::access::Gate;
+use crate::access::Authorizer;
 use crate::cluster::metadata::now;
 use crate::handle::LeaderHandle;
 
@@ -19,8 +19,12 @@ pub(super) fn identity(Caller { user, login, rights, expires_at }: &Caller) -> p
     pb::Identity { user: user.clone(), login: login.to_string(), roles: rights.grants(), expires_at_ms }
 }
 
-pub(super) async fn create(gate: Gate, visit: Visit, request: pb::CreateTokenRequest) -> Result<pb::TokenReply> {
-    check_on(&visit)?;
+pub(super) async fn create(
+    authorizer: Authorizer,
+    call_context: CallContext,
+    request: pb::CreateTokenRequest,
+) -> Result<pb::TokenReply> {
+    check_on(&call_context)?;
     let pb::CreateTokenRequest { hash, user, roles, lifetime_ms, note } = request;
     if !(1..=ROLES_MAX).contains(&roles.len()) {
         return Err(Error::invalid(format!("a token has 1 to {ROLES_MAX} roles, not {}", roles.len())));
@@ -34,39 +38,43 @@ pub(super) async fn create(gate: Gate, visit: Visit, request: pb::CreateTokenReq
         rights: roles.try_into()?,
         note,
         created_at,
-        created_by: visit.caller.user.clone(),
+        created_by: call_context.caller.user.clone(),
         expires_at: lifetime_ms.map(|ms| created_at.plus(ms)),
         revoked_at: None,
     };
-    gate.change(AccessChange::CreateToken(hash.clone(), token)).await?;
-    changed(&gate, &hash).await
+    authorizer.change(AccessChange::CreateToken(hash.clone(), token)).await?;
+    changed(&authorizer, &hash).await
 }
 
-pub(super) async fn revoke(gate: Gate, visit: Visit, request: pb::RevokeTokenRequest) -> Result<pb::TokenReply> {
-    check_on(&visit)?;
+pub(super) async fn revoke(
+    authorizer: Authorizer,
+    call_context: CallContext,
+    request: pb::RevokeTokenRequest,
+) -> Result<pb::TokenReply> {
+    check_on(&call_context)?;
     // No more of it is repeated in an error: it may be the token itself.
     let id = format!("{:.13}", request.id);
-    let hash = gate.state(|state| state.access.find_token(&id).map(|(hash, _)| hash.clone()))??;
-    gate.change(AccessChange::RevokeToken(hash.clone())).await?;
-    changed(&gate, &hash).await
+    let hash = authorizer.state(|state| state.access.find_token(&id).map(|(hash, _)| hash.clone()))??;
+    authorizer.change(AccessChange::RevokeToken(hash.clone())).await?;
+    changed(&authorizer, &hash).await
 }
 
-async fn changed(gate: &Gate, hash: &TokenHash) -> Result<pb::TokenReply> {
-    let token = gate.state(|state| state.access.find_token(hash.id()).map(Into::into))??;
+async fn changed(authorizer: &Authorizer, hash: &TokenHash) -> Result<pb::TokenReply> {
+    let token = authorizer.state(|state| state.access.find_token(hash.id()).map(Into::into))??;
     let warning = "the stream store does not answer: it hears of this as soon as it does";
-    let warnings = if gate.store_is_told().await { Vec::new() } else { vec![warning.to_owned()] };
+    let warnings = if authorizer.store_is_told().await { Vec::new() } else { vec![warning.to_owned()] };
     Ok(pb::TokenReply { token: Some(token), warnings })
 }
 
-pub(super) async fn list(gate: &Gate, leader: &LeaderHandle) -> Result<pb::ListTokensReply> {
+pub(super) async fn list(authorizer: &Authorizer, leader: &LeaderHandle) -> Result<pb::ListTokensReply> {
     leader.events().await?;
-    let mut tokens: Vec<pb::Token> = gate.state(|state| state.access.tokens.iter().map(Into::into).collect())?;
+    let mut tokens: Vec<pb::Token> = authorizer.state(|state| state.access.tokens.iter().map(Into::into).collect())?;
     tokens.sort_by_key(|token| token.created_at_ms);
     Ok(pb::ListTokensReply { tokens })
 }
 
 pub(super) async fn audit(
-    gate: &Gate,
+    authorizer: &Authorizer,
     leader: &LeaderHandle,
     request: pb::ListAuditRequest,
 ) -> Result<pb::ListAuditReply> {
@@ -78,7 +86,7 @@ pub(super) async fn audit(
             && since_ms.is_none_or(|since| record.at.0 >= since)
             && (!refused || record.outcome == Outcome::Refused)
     };
-    gate.state(|state| {
+    authorizer.state(|state| {
         let records: Vec<_> = state.access.audit.records().into_iter().filter(is_wanted).collect();
         let surplus = limit.map_or(0, |limit| records.len().saturating_sub(limit as usize));
         pb::ListAuditReply { records: records.into_iter().skip(surplus).map(Into::into).collect() }
@@ -86,8 +94,8 @@ pub(super) async fn audit(
 }
 
 /// Anybody could make themselves an admin of the cluster that this one is to become.
-fn check_on(visit: &Visit) -> Result<()> {
-    if visit.caller.is_checked() {
+fn check_on(call_context: &CallContext) -> Result<()> {
+    if call_context.caller.is_checked() {
         return Ok(());
     }
     Err(Error::new(Code::FailedPrecondition, "nobody logs in to this cluster: its security is off")

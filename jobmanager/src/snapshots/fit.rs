@@ -14,7 +14,7 @@ use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
 use weir_types::restore::{StateColumn, StateTable};
 
-use super::restore::Held;
+use super::restore::OpenedSnapshot;
 
 const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new job would not have; with SET \
     'execution.state-recovery.joins' = 'PLAN_ANEW' it gets those, without the state of the old ones";
@@ -24,7 +24,7 @@ type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 /// The first that fits best of the plan of a new job and of those that earlier jobs had, as far as the user leaves that open.
 /// `plan` plans the script with such joins and the snapshot's sizes of tables, and if it is told to with [`LEGACY_TYPES`].
 pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
-    held: &Held,
+    held: &OpenedSnapshot,
     anew: (Planned, JobGraph),
     has_chosen_types: bool,
     plan: impl Fn(Joins, bool) -> Planning,

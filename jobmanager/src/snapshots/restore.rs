@@ -44,12 +44,12 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
 }
 
 /// A snapshot as its files describe it.
-pub(crate) struct Held {
+pub(crate) struct OpenedSnapshot {
     pub(crate) manifest: Manifest,
     pub(super) tables: BTreeMap<OperatorUid, Vec<StateTable>>,
 }
 
-impl Held {
+impl OpenedSnapshot {
     /// Of all operators that have contributed.
     pub(crate) fn uids(&self) -> BTreeSet<OperatorUid> {
         self.manifest.operators.iter().map(|operator| operator.uid.clone()).collect()
@@ -60,13 +60,13 @@ impl Held {
 ///
 /// # Errors
 /// [`Unprepared::Damaged`]; or if it cannot be read.
-pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<Held, Unprepared> {
+pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<OpenedSnapshot, Unprepared> {
     let directory = restoring.record.directory.clone();
     let read = storage::blocking(move || {
         let files = open_store(&directory)?;
         let manifest = read_manifest(files.as_ref())?;
         let tables = held_tables(files.as_ref(), &manifest.operators, &types::name)?;
-        Ok(Held { manifest, tables })
+        Ok(OpenedSnapshot { manifest, tables })
     });
     let damaged = |error| if storage::is_damage(&error) { Unprepared::Damaged(error) } else { error.into() };
     roots.within(&restoring.record.directory, read).await.map_err(damaged)
@@ -76,7 +76,11 @@ pub(crate) async fn read(restoring: &Restoring, roots: &Roots) -> Result<Held, U
 ///
 /// # Errors
 /// If file work was broken off.
-pub(crate) async fn identified(mut restoring: Restoring, held: &Held, node: &Node<Machine>) -> Result<Restoring> {
+pub(crate) async fn identified(
+    mut restoring: Restoring,
+    held: &OpenedSnapshot,
+    node: &Node<Machine>,
+) -> Result<Restoring> {
     let Manifest { job, barrier, nonce, .. } = &held.manifest;
     let taken = Taken { job: job.clone(), barrier: *barrier, nonce: nonce.clone() };
     if let Some((snapshot, directory)) = node.read(|machine| restoring.identify(&machine.0, taken)) {
@@ -93,7 +97,7 @@ pub(crate) async fn identified(mut restoring: Restoring, held: &Held, node: &Nod
 pub(crate) async fn output_warnings(
     store: &StoreClient,
     restoring: &Restoring,
-    held: &Held,
+    held: &OpenedSnapshot,
     graph: &JobGraph,
     node: &Node<Machine>,
 ) -> Vec<String> {
@@ -110,7 +114,7 @@ pub(crate) async fn output_warnings(
 }
 
 /// Returns a warning if the snapshot holds transactions of a sink that the job does not have.
-fn removed_sink_warning(held: &Held, graph: &JobGraph) -> Option<String> {
+fn removed_sink_warning(held: &OpenedSnapshot, graph: &JobGraph) -> Option<String> {
     let sinks = CommittedSink::of(graph);
     let is_removed = |part: &OperatorSnapshot| part.prepared.is_some() && sinks.iter().all(|sink| sink.uid != part.uid);
     held.manifest.operators.iter().any(is_removed).then(|| {
@@ -155,13 +159,13 @@ fn is_one_place(directories: &[String; 2]) -> bool {
 pub(crate) async fn planned(
     store: &StoreClient,
     restoring: &Restoring,
-    held: Held,
+    held: OpenedSnapshot,
     graph: &JobGraph,
     sources: Vec<SourceRecord>,
 ) -> Result<Planned, Unprepared> {
-    let Held { manifest, tables } = held;
+    let OpenedSnapshot { manifest, tables } = held;
     let extents = extents::extents(store, graph, &sources).await?;
-    let held = restore::Held {
+    let held = restore::OpenedSnapshot {
         entry: restoring.record.snapshot.clone(),
         directory: restoring.record.directory.clone(),
         snapshot: manifest.snapshot,

@@ -71,7 +71,7 @@ pub(crate) async fn measure(manifest: Manifest) -> Result<(Manifest, u64)> {
 
 /// A file of a snapshot that is about to be published.
 #[derive(Clone)]
-struct Written {
+struct WrittenFile {
     path: String,
     bytes: u64,
     subtask: Option<(ChainId, SubtaskIndex)>,
@@ -85,8 +85,9 @@ struct Written {
 pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placements: &[Placement]) -> Result<()> {
     let files = manifest.operators.iter().flat_map(|operator| &operator.files);
     let new = files.filter(|file| file.is_written_by(&manifest.snapshot));
-    let written = |file: &StateFile| Written { path: file.path.clone(), bytes: file.bytes, subtask: file.subtask() };
-    let new: Vec<Written> = new.map(written).collect();
+    let written =
+        |file: &StateFile| WrittenFile { path: file.path.clone(), bytes: file.bytes, subtask: file.subtask() };
+    let new: Vec<WrittenFile> = new.map(written).collect();
     let each = new.len().div_ceil(LOOKS_MAX).max(FILES_PER_LOOK_MIN);
     let looks = new.chunks(each).map(|files| {
         let (directory, files) = (directory.to_owned(), files.to_vec());
@@ -108,7 +109,7 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
 }
 
 /// The first of these files that is not there, or not whole, and what is there instead.
-fn first_missing(directory: &str, files: Vec<Written>) -> Result<Option<(Written, String)>> {
+fn first_missing(directory: &str, files: Vec<WrittenFile>) -> Result<Option<(WrittenFile, String)>> {
     let store = open_store(directory)?;
     for file in files {
         // Opened, as a network file system may otherwise tell an older length.

@@ -9,7 +9,7 @@ use weir_coordination::metadata::JobRecord;
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::ids::OperatorUid;
-use weir_types::output::{CommittedSink, Place, Settlement};
+use weir_types::output::{CommittedSink, OutputTarget, Settlement};
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
 use weir_types::{Code, Error, Result};
 
@@ -20,10 +20,10 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(12);
 ///
 /// # Errors
 /// `OUTPUT_LOST` if all of it was carried out except for lost transactions. After any other error, the caller has to retry.
-pub(crate) async fn settle(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<()> {
+pub(crate) async fn resolve_output(store: &StoreClient, record: &JobRecord, settlement: &Settlement) -> Result<()> {
     let settled = record.committed_sinks().into_iter().map(async |sink| {
         let transactions = transactions_of(&sink.uid, &record.output.unconfirmed);
-        let settled = connector(&sink)?.settle(store, record, &sink, settlement, &transactions).await;
+        let settled = connector(&sink)?.resolve_output(store, record, &sink, settlement, &transactions).await;
         settled.map_err(|error| naming(record, &sink, error))
     });
     combine(futures::future::join_all(settled).await)
@@ -35,7 +35,7 @@ pub(crate) async fn settle(store: &StoreClient, record: &JobRecord, settlement: 
 /// renamed. A connector ignores the handles of other connectors and of other destinations.
 ///
 /// # Errors
-/// As for [`settle`].
+/// As for [`resolve_output`].
 pub(crate) async fn commit_restored(
     store: &StoreClient,
     record: &JobRecord,
@@ -81,7 +81,7 @@ pub(crate) async fn restore_warnings(
 }
 
 /// Returns the places to which a job commits, each with the addresses of all its servers and not only those that the job names.
-pub(crate) async fn places_with_all_servers(graph: &JobGraph) -> Vec<Place> {
+pub(crate) async fn places_with_all_servers(graph: &JobGraph) -> Vec<OutputTarget> {
     let places = CommittedSink::of(graph).into_iter().map(async |mut sink| {
         if let Some(connector) = of(sink.table.kind) {
             let addresses = timeout(LOOKUP_WITHIN, connector.server_addresses(&sink)).await;
@@ -218,8 +218,9 @@ mod tests {
         store.wait_ready(Duration::from_secs(10)).await.unwrap();
         let commit = Some(CommitMark { writers: Attempt(1).into(), barrier: BarrierId(1) });
         let settlement = Settlement { commit, below: None };
-        let settled =
-            async |known: Option<StoreId>| settle(&store, &job(known), &settlement).await.map_err(|error| error.code);
+        let settled = async |known: Option<StoreId>| {
+            resolve_output(&store, &job(known), &settlement).await.map_err(|error| error.code)
+        };
         let here = store.identity().await.unwrap();
         assert!(here.is_some());
         for has_stream in [false, true] {
@@ -245,24 +246,24 @@ mod tests {
             Settlement { commit, below: None }
         };
         let code = |settled: Result<()>| settled.map_err(|error| error.code);
-        assert_eq!(code(settle(&store, &record, &commit(1)).await), Ok(()), "an older build has started it");
+        assert_eq!(code(resolve_output(&store, &record, &commit(1)).await), Ok(()), "an older build has started it");
 
         (record.attempt, record.output.markers_since) = (Attempt(2), Some(Attempt(2)));
         put_markers(&record).await.unwrap();
-        assert_eq!(code(settle(&store, &record, &commit(2)).await), Ok(()), "nothing waits there");
+        assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Ok(()), "nothing waits there");
         // The mount point is there, and nothing is mounted on it.
         std::fs::rename(&out, base.path().join("aside")).unwrap();
         std::fs::create_dir(&out).unwrap();
-        assert_eq!(code(settle(&store, &record, &commit(2)).await), Err(Code::Unavailable));
-        assert_eq!(code(settle(&store, &record, &commit(1)).await), Ok(()));
+        assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Err(Code::Unavailable));
+        assert_eq!(code(resolve_output(&store, &record, &commit(1)).await), Ok(()));
         std::fs::remove_dir(&out).unwrap();
-        let error = settle(&store, &record, &commit(2)).await.unwrap_err();
+        let error = resolve_output(&store, &record, &commit(2)).await.unwrap_err();
         let (path, family) = &directories(&record)[0];
         let marker = marker::path(path, family, Attempt(2)).display().to_string();
         assert!(error.detail.unwrap().contains(&marker) && error.hint.is_some());
 
         std::fs::rename(base.path().join("aside"), &out).unwrap();
-        assert_eq!(code(settle(&store, &record, &commit(2)).await), Ok(()));
+        assert_eq!(code(resolve_output(&store, &record, &commit(2)).await), Ok(()));
         remove_markers(record, true).await;
         assert_eq!(std::fs::read_dir(&out).unwrap().count(), 0);
     }
@@ -292,7 +293,7 @@ mod tests {
             std::fs::remove_dir_all(&sinks[away].0).unwrap();
 
             let commit = Some(CommitMark { writers: record.attempt.into(), barrier: BarrierId(barrier) });
-            let settled = settle(&store, &record, &Settlement { commit, below: None }).await;
+            let settled = resolve_output(&store, &record, &Settlement { commit, below: None }).await;
             assert_eq!(settled.unwrap_err().code, Code::Unavailable);
             assert!(path.join(part.to_string()).exists(), "{}", path.display());
         }

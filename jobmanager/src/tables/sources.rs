@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_connector_control::{Assignment, Control, Found, JobSources, Names, NewSource, of, sources};
+use weir_connector_control::{Assignment, Control, DiscoveredSplits, JobSources, Names, NewSource, of, sources};
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, SourceRecord};
 use weir_store_client::StoreClient;
@@ -34,7 +34,7 @@ pub(crate) async fn enumerate(
             chain.ok_or_else(|| Error::internal(format!("source {} has no chain", operator.name)))?;
         let kind = spec.connector.kind;
         let made = kind.generator().map(|of| of.splits(&spec.connector, parallelism, crate::cluster::metadata::now()));
-        let Found { splits, group, warnings } = match (made, of(kind)) {
+        let DiscoveredSplits { splits, group, warnings } = match (made, of(kind)) {
             (Some(splits), _) => splits?.into(),
             (None, Some(connector)) => {
                 let restored = snapshot.and_then(|snapshot| restored_splits(snapshot, &uid));

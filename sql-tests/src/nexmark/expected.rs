@@ -62,7 +62,7 @@ macro_rules! query {
     ($name:literal, $times:expr, $key:expr, $expected:expr) => {
         Query {
             name: $name,
-            sql: include_str!(concat!("../../nexmark/", $name, ".sql")),
+            sql: include_str!(concat!("../../../benches/nexmark/", $name, ".sql")),
             key: &$key,
             times: $times,
             expected: $expected,

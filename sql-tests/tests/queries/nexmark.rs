@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use weir_sql_tests::job::{Leg, run};
 use weir_sql_tests::nexmark::{Events, Expected, QUERIES, Query, TABLES, Variables, side_input};
-use weir_sql_tests::rows::{Written, counted, difference};
+use weir_sql_tests::rows::{TableOutput, counted, difference};
 
 const EVENTS: u64 = 20_000;
 
@@ -80,7 +80,7 @@ impl Fixture {
     }
 
     /// What a changelog amounts to.
-    fn left(&self, written: &Written, sink: &str) -> RecordBatch {
+    fn left(&self, written: &TableOutput, sink: &str) -> RecordBatch {
         let by_key = sink == "blackhole" && !self.query.key.is_empty();
         let left = if by_key { written.upserted(self.query.key) } else { written.folded() };
         left.unwrap_or_else(|error| panic!("{}: {error}", self.query.name))

@@ -19,7 +19,7 @@ use weir_integration_tests::jobs::{checkpoint_after, job_until, job_until_within
 use weir_proto::pb::client::v1::{JobDetail, JobState};
 use weir_sql::{PlanContext, plan};
 use weir_sql_tests::nexmark::{Events, Expected, QUERIES, Query, TABLES, Variables};
-use weir_sql_tests::rows::{Written, counted, difference};
+use weir_sql_tests::rows::{TableOutput, counted, difference};
 use weir_types::graph::OperatorSpec;
 
 use crate::nexmark::of_partitions;
@@ -60,7 +60,7 @@ fn script(variables: &Variables) -> String {
 }
 
 /// The changes that a stream holds, as rows of the table that wrote them.
-fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> Written {
+fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> TableOutput {
     let ran = cluster.weir(&["stream", "read", stream]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let (mut rows, mut ops) = (String::new(), Vec::new());
@@ -77,7 +77,7 @@ fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> Written {
     let reader = ReaderBuilder::new(Arc::clone(schema)).with_batch_size(ops.len().max(1)).build(Cursor::new(rows));
     let batches: Vec<RecordBatch> = reader.expect("a schema").map(|rows| rows.expect("rows of the table")).collect();
     let rows = arrow::compute::concat_batches(schema, &batches).expect("rows");
-    Written { schema: Arc::clone(schema), batches: vec![Batch { rows, ops: Some(ScalarBuffer::from(ops)) }] }
+    TableOutput { schema: Arc::clone(schema), batches: vec![Batch { rows, ops: Some(ScalarBuffer::from(ops)) }] }
 }
 
 /// A cluster whose TaskManagers are lost only when they are killed, and not because they had to wait for their turn.

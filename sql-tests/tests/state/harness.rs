@@ -304,7 +304,7 @@ impl Checkpoints {
             finish(operator, |operator| operator.make_room()).await;
             account.set_spillable(operator.state_bytes(), operator.spillable()).expect("state that fits");
         }
-        operator.restored(Horizon::restored(parts, range)).expect("state that fits");
+        operator.finish_restore(Horizon::restored(parts, range)).expect("state that fits");
         finish(operator, |operator| operator.make_room()).await;
         peak
     }

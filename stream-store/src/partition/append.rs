@@ -19,7 +19,7 @@ use weir_types::stream::Offset;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
-use super::producers::{Known, Verdict};
+use super::producers::{ProducerState, Verdict};
 use super::segment::{FILE_VERSION, log_path};
 use super::{Partition, Writer};
 use weir_store_client::block::RecordBlock;
@@ -40,7 +40,7 @@ struct Placed {
     job: AppendJob,
     result: Appended,
     /// For a new block: its header, and what to restore for its producer if the write fails.
-    frame: Option<(FrameHeader, Option<Known>)>,
+    frame: Option<(FrameHeader, Option<ProducerState>)>,
 }
 
 const PADDING: [u8; 8] = [0; 8];

@@ -118,13 +118,13 @@ impl Partition {
     }
 
     /// Waits until the appends that are under way have come to their end.
-    pub(crate) fn settle(&self) {
+    pub(crate) fn wait_for_appends(&self) {
         drop(self.writer.lock());
     }
 
-    /// As [`Partition::settle`]; what is in the log is durable then, whatever the stream's options say.
-    pub(crate) fn settle_durably(&self) -> Result<()> {
-        self.settle();
+    /// As [`Partition::wait_for_appends`]; what is in the log is durable then, whatever the stream's options say.
+    pub(crate) fn wait_for_appends_and_sync(&self) -> Result<()> {
+        self.wait_for_appends();
         if let Some(fault) = &self.view.read().append_fault {
             return Err(fault.clone());
         }

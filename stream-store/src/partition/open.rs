@@ -202,7 +202,7 @@ impl PartitionSetup {
         })?;
         let fault = match lost {
             Some(synced) => Some(self.lost_tail(&path, &end, synced)),
-            None => self.settle_tail(&file, &path, &end, len)?,
+            None => self.repair_tail(&file, &path, &end, len)?,
         };
         self.write_again(&file, &path, synced, end.position)?;
         let oldest = sealed.front().map_or(base, |segment| segment.base);
@@ -278,7 +278,7 @@ impl PartitionSetup {
     }
 
     /// Cuts off a torn write, or returns the damage that is in the way.
-    fn settle_tail(&self, file: &File, path: &Path, end: &WalkEnd, len: u64) -> Result<Option<Error>> {
+    fn repair_tail(&self, file: &File, path: &Path, end: &WalkEnd, len: u64) -> Result<Option<Error>> {
         let Some(problem) = &end.problem else { return Ok(None) };
         let was_synced = segment::had_been_synced(file, path, end.position, end.offset, len)?;
         let what = match problem {

@@ -24,14 +24,14 @@ pub(crate) enum Verdict {
 
 /// One producer as a partition knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct ProducerState {
     pub(crate) epoch: Epoch,
     /// Sequence number and offset of the latest blocks of this epoch, oldest first; never empty.
     pub(crate) recent: VecDeque<(u64, Offset)>,
     pub(crate) last_append: Millis,
 }
 
-impl Known {
+impl ProducerState {
     fn next_sequence(&self) -> u64 {
         self.recent.back().map_or(0, |(sequence, _)| sequence + 1)
     }
@@ -40,7 +40,7 @@ impl Known {
 /// The producers of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
-    known: HashMap<ProducerId, Known>,
+    known: HashMap<ProducerId, ProducerState>,
 }
 
 impl Producers {
@@ -52,7 +52,7 @@ impl Producers {
                 .with_detail(format!("its epoch is {}, this append has {epoch}", newer.epoch)));
         }
         let current = known.filter(|known| known.epoch == *epoch);
-        let expected = current.map_or(0, Known::next_sequence);
+        let expected = current.map_or(0, ProducerState::next_sequence);
         if *sequence == expected {
             return Ok(Verdict::Append);
         }
@@ -69,9 +69,9 @@ impl Producers {
     }
 
     /// Remembers an append and returns what to restore if it fails after all.
-    pub(crate) fn record(&mut self, stamp: &ProducerStamp, offset: Offset, now: Millis) -> Option<Known> {
+    pub(crate) fn record(&mut self, stamp: &ProducerStamp, offset: Offset, now: Millis) -> Option<ProducerState> {
         let before = self.known.get(&stamp.producer).cloned();
-        let known = self.known.entry(stamp.producer.clone()).or_insert_with(|| Known {
+        let known = self.known.entry(stamp.producer.clone()).or_insert_with(|| ProducerState {
             epoch: stamp.epoch,
             recent: VecDeque::with_capacity(REMEMBERED_BLOCKS),
             last_append: now,
@@ -88,18 +88,18 @@ impl Producers {
         before
     }
 
-    pub(crate) fn restore(&mut self, producer: &ProducerId, before: Option<Known>) {
+    pub(crate) fn restore(&mut self, producer: &ProducerId, before: Option<ProducerState>) {
         match before {
             Some(known) => self.known.insert(producer.clone(), known),
             None => self.known.remove(producer),
         };
     }
 
-    pub(crate) fn insert(&mut self, producer: ProducerId, known: Known) {
+    pub(crate) fn insert(&mut self, producer: ProducerId, known: ProducerState) {
         self.known.insert(producer, known);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ProducerId, &Known)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ProducerId, &ProducerState)> {
         self.known.iter()
     }
 

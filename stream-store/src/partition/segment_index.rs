@@ -12,7 +12,7 @@ use weir_types::ids::{Epoch, ProducerId, TransactionNumber};
 use weir_types::stream::Offset;
 use weir_types::time::Millis;
 
-use super::producers::{Known, Producers};
+use super::producers::{ProducerState, Producers};
 use super::{Decisions, Extent};
 use crate::disk::{read_file, replace_file};
 
@@ -152,7 +152,7 @@ impl SegmentIndex {
         let mut producers = Producers::default();
         for WireProducer { id, epoch, last_append_ms, sequences, offsets } in wire.producers {
             let recent = sequences.into_iter().zip(offsets.into_iter().map(Offset)).collect();
-            let known = Known { epoch: Epoch(epoch), recent, last_append: Millis(last_append_ms) };
+            let known = ProducerState { epoch: Epoch(epoch), recent, last_append: Millis(last_append_ms) };
             producers.insert(ProducerId::new(id).ok()?, known);
         }
         Some(Self {

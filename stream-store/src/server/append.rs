@@ -7,7 +7,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::convert::store::format_from_pb;
 use weir_proto::pb::common::v1 as common;
 use weir_proto::pb::store::v1 as pb;
@@ -25,7 +25,11 @@ const UNANSWERED_MAX: usize = 256;
 
 type Answer = Result<oneshot::Receiver<Result<Appended>>>;
 
-pub(crate) fn serve(context: Context, visit: Visit, mut requests: Streaming<pb::AppendRequest>) -> Replies {
+pub(crate) fn serve(
+    context: Context,
+    call_context: CallContext,
+    mut requests: Streaming<pb::AppendRequest>,
+) -> Replies {
     let (queue, queued) = mpsc::channel::<(u64, Answer)>(UNANSWERED_MAX);
     tokio::spawn(async move {
         loop {
@@ -36,7 +40,7 @@ pub(crate) fn serve(context: Context, visit: Visit, mut requests: Streaming<pb::
             // The client has finished, or it has gone away: what it sent before is appended nevertheless.
             let Ok(Some(request)) = message else { return };
             let number = request.request;
-            let answer = submit(&context, &visit, request).await;
+            let answer = submit(&context, &call_context, request).await;
             if queue.send((number, answer)).await.is_err() {
                 return;
             }
@@ -45,8 +49,8 @@ pub(crate) fn serve(context: Context, visit: Visit, mut requests: Streaming<pb::
     Box::pin(ReceiverStream::new(queued).then(reply))
 }
 
-async fn submit(context: &Context, visit: &Visit, request: pb::AppendRequest) -> Answer {
-    context.check(visit, &request).await?;
+async fn submit(context: &Context, call_context: &CallContext, request: pb::AppendRequest) -> Answer {
+    context.check(call_context, &request).await?;
     let pb::AppendRequest {
         request: _,
         stream,

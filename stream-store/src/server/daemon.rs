@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use weir_net::{Listener, Security, Whom};
-use weir_service::http::{Readiness, Screen};
+use weir_service::http::{Readiness, RequestCheck};
 use weir_service::log::LogConfig;
 use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
 use weir_types::Result;
@@ -49,8 +49,8 @@ pub struct HttpConfig {
 }
 
 impl HttpConfig {
-    pub(crate) fn screen(&self) -> Screen {
-        Screen { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
+    pub(crate) fn request_check(&self) -> RequestCheck {
+        RequestCheck { hosts: self.hosts.clone(), metrics_token_file: self.metrics_token_file.clone() }
     }
 }
 
@@ -142,8 +142,13 @@ pub fn start(args: &Args) -> Result<()> {
 /// As [`Store::open`] and [`serve`].
 pub async fn run(rpc: Listener, http: Listener, config: Config, shutdown: Shutdown) -> Result<()> {
     let readiness = Readiness::new();
-    let health =
-        weir_service::http::serve(http, Default::default(), config.http.screen(), readiness.clone(), shutdown.clone());
+    let health = weir_service::http::serve(
+        http,
+        Default::default(),
+        config.http.request_check(),
+        readiness.clone(),
+        shutdown.clone(),
+    );
     let health = tokio::spawn(health);
     let served = async {
         let store = blocking(move || Store::open(config.storage)).await?;

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::convert::store::cut_from_pb;
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::groups_server::Groups;
@@ -110,8 +110,12 @@ impl Groups for GroupsService {
         let spec: GroupSpec = spec.try_into().map_err(status)?;
         let name = spec.name.clone();
         let (exists, create) = (|| self.exists(&name), self.0.store.create_group(spec));
-        let created =
-            self.0.door.owners().create(&pass.subject.target, pass.visit.caller.owner(), exists, create).await;
+        let created = self
+            .0
+            .authenticator
+            .owners()
+            .create(&pass.subject.target, pass.call_context.caller.owner(), exists, create)
+            .await;
         let info = pass.end(created)?;
         Ok(Response::new((&info).into()))
     }
@@ -120,7 +124,7 @@ impl Groups for GroupsService {
         let (pb::DeleteGroupRequest { group, job: owner, force }, pass) = self.0.pass(request).await?;
         let name = group_name(group)?;
         let deleted = self.0.store.delete_group(&name, job(owner)?, force).await;
-        self.0.door.owners().forget(&pass.subject.target, || self.exists(&name)).await;
+        self.0.authenticator.owners().forget(&pass.subject.target, || self.exists(&name)).await;
         pass.end(deleted)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -129,10 +133,10 @@ impl Groups for GroupsService {
         &self,
         request: Request<pb::ListGroupsRequest>,
     ) -> Result<Response<pb::ListGroupsReply>, Status> {
-        let visit = Visit::of(&request).map_err(status)?;
+        let call_context = CallContext::of(&request).map_err(status)?;
         let stream = request.into_inner().stream.map(|name| name.parse::<StreamName>()).transpose().map_err(status)?;
         let mut groups = self.0.store.list_groups(stream.as_ref());
-        groups.retain(|group| visit.allows(&group.stream));
+        groups.retain(|group| call_context.allows(&group.stream));
         Ok(Response::new(pb::ListGroupsReply { groups: groups.iter().map(Into::into).collect() }))
     }
 
@@ -196,7 +200,7 @@ impl Groups for GroupsService {
         let (pb::StartCheckpointRequest { group, id, owner, deadline_ms, supersedes }, pass) =
             self.0.pass(request).await?;
         let owner = owner.ok_or_else(|| status(Error::invalid("the checkpoint has no owner")))?;
-        let owner = match (owner.try_into().map_err(status)?, pass.visit.caller.owner()) {
+        let owner = match (owner.try_into().map_err(status)?, pass.call_context.caller.owner()) {
             (CheckpointOwner::User(_), Some(proved)) => CheckpointOwner::User(proved.to_owned()),
             (said, _) => said,
         };

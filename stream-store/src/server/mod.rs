@@ -5,9 +5,9 @@
 
 mod admission;
 mod append;
+mod authenticator;
+mod authorize;
 pub mod daemon;
-mod door;
-mod fence;
 mod groups;
 mod owners;
 mod read;
@@ -29,7 +29,7 @@ pub use weir_store_client::wire::MAX_MESSAGE_BYTES;
 
 use crate::store::{Store, blocking};
 use admission::Admission;
-use door::StoreDoor;
+use authenticator::StoreAuthenticator;
 
 /// How long open calls may take to end when the server stops.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) store: Store,
-    pub(crate) door: StoreDoor,
+    pub(crate) authenticator: StoreAuthenticator,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -52,9 +52,9 @@ pub async fn serve(
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<()> {
     let stopping = CancellationToken::new();
-    let door = StoreDoor::open(&store);
-    let keyrings = KeyringsServer::new(door.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let context = Context { store: store.clone(), door: door.clone(), stopping: stopping.clone() };
+    let authenticator = StoreAuthenticator::open(&store);
+    let keyrings = KeyringsServer::new(authenticator.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let context = Context { store: store.clone(), authenticator: authenticator.clone(), stopping: stopping.clone() };
     let groups = GroupsServer::new(groups::GroupsService(context.clone()));
     let streams = StreamsServer::new(streams::StreamsService(context))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -64,9 +64,9 @@ pub async fn serve(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(Duration::from_secs(20)))
-        .add_service(Guarded::new(Admission::new(streams, store.clone()), door.clone()))
-        .add_service(Guarded::new(Admission::new(groups, store.clone()), door.clone()))
-        .add_service(Guarded::new(Admission::new(keyrings, store.clone()), door.clone()))
+        .add_service(Guarded::new(Admission::new(streams, store.clone()), authenticator.clone()))
+        .add_service(Guarded::new(Admission::new(groups, store.clone()), authenticator.clone()))
+        .add_service(Guarded::new(Admission::new(keyrings, store.clone()), authenticator.clone()))
         .add_service(weir_proto::diagnostics::server(weir_service::events::recall))
         .serve_with_incoming_shutdown(grpc::incoming(listener), async move { stop.cancelled().await });
     let server = std::pin::pin!(server);
@@ -78,7 +78,7 @@ pub async fn serve(
     let served = tokio::select! {
         served = server => served
             .map_err(|error| Error::internal("serving gRPC failed").with_detail(error.to_string())),
-        () = door.keep_counting() => Ok(()),
+        () = authenticator.keep_counting() => Ok(()),
         () = grace => {
             tracing::warn!("calls were still open when the server stopped");
             Ok(())

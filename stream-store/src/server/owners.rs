@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 use weir_types::Result;
 
-use super::door::{read, write};
+use super::authenticator::{read, write};
 
 /// Owners by the kind and name of their things.
 pub(super) struct Owners {

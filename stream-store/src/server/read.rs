@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 use tracing::warn;
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::convert::store::{cut_from_pb, isolation_from_pb};
 use weir_proto::pb::store::v1 as pb;
 use weir_proto::pb::store::v1::read_request::Kind;
@@ -62,13 +62,13 @@ struct Session {
 
 pub(crate) async fn serve(
     context: Context,
-    visit: Visit,
+    call_context: CallContext,
     mut requests: Streaming<pb::ReadRequest>,
 ) -> Result<Replies, Status> {
     let Some(pb::ReadRequest { kind: Some(Kind::Open(open)) }) = requests.message().await? else {
         return Err(status(Error::invalid("a read begins with the message that opens it")));
     };
-    context.check(&visit, &open).await.map_err(status)?;
+    context.check(&call_context, &open).await.map_err(status)?;
     let pb::ReadOpen { stream, from, until, credit, isolation } = open;
     let isolation = isolation_from_pb(isolation).map_err(status)?;
     let stream = stream.parse().and_then(|name| context.store.inner.stream(&name)).map_err(status)?;

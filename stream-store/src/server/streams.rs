@@ -2,7 +2,7 @@
 
 use tokio_stream::{Iter, iter};
 use tonic::{Request, Response, Status, Streaming};
-use weir_access::Visit;
+use weir_access::CallContext;
 use weir_proto::convert::store::{cut_from_pb, list_to_pb};
 use weir_proto::convert::transaction::{decision_from_pb, info_to_pb, spec_from_pb};
 use weir_proto::list::{List, parts};
@@ -64,8 +64,12 @@ impl Streams for StreamsService {
         let options = options.try_into().map_err(status)?;
         let name = stream_name(&stream)?;
         let (exists, create) = (|| self.exists(&name), self.0.store.create_stream(&name, options, if_not_exists));
-        let created =
-            self.0.door.owners().create(&pass.subject.target, pass.visit.caller.owner(), exists, create).await;
+        let created = self
+            .0
+            .authenticator
+            .owners()
+            .create(&pass.subject.target, pass.call_context.caller.owner(), exists, create)
+            .await;
         let info = pass.end(created)?;
         Ok(Response::new((&info).into()))
     }
@@ -74,7 +78,7 @@ impl Streams for StreamsService {
         let (pb::DeleteStreamRequest { stream, force }, pass) = self.0.pass(request).await?;
         let name = stream_name(&stream)?;
         let deleted = self.0.store.delete_stream(&name, force).await;
-        self.0.door.owners().forget(&pass.subject.target, || self.exists(&name)).await;
+        self.0.authenticator.owners().forget(&pass.subject.target, || self.exists(&name)).await;
         pass.end(deleted)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -83,10 +87,10 @@ impl Streams for StreamsService {
         &self,
         request: Request<pb::ListStreamsRequest>,
     ) -> Result<Response<pb::ListStreamsReply>, Status> {
-        let visit = Visit::of(&request).map_err(status)?;
+        let call_context = CallContext::of(&request).map_err(status)?;
         let pb::ListStreamsRequest { scope } = request.into_inner();
         let mut streams = self.0.store.list_streams(scope.as_deref());
-        streams.retain(|name, _| visit.allows(name));
+        streams.retain(|name, _| call_context.allows(name));
         Ok(Response::new(list_to_pb(&streams, self.0.store.id())))
     }
 
@@ -113,12 +117,16 @@ impl Streams for StreamsService {
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        Ok(Response::new(append::serve(self.0.clone(), Visit::of(&request).map_err(status)?, request.into_inner())))
+        Ok(Response::new(append::serve(
+            self.0.clone(),
+            CallContext::of(&request).map_err(status)?,
+            request.into_inner(),
+        )))
     }
 
     async fn read(&self, request: Request<Streaming<pb::ReadRequest>>) -> Result<Response<Self::ReadStream>, Status> {
         Ok(Response::new(
-            read::serve(self.0.clone(), Visit::of(&request).map_err(status)?, request.into_inner()).await?,
+            read::serve(self.0.clone(), CallContext::of(&request).map_err(status)?, request.into_inner()).await?,
         ))
     }
 
@@ -274,7 +282,7 @@ mod tests {
     use weir_types::store::StreamOptions;
 
     use super::*;
-    use crate::server::StoreDoor;
+    use crate::server::StoreAuthenticator;
     use crate::{Store, StoreConfig};
 
     #[tokio::test]
@@ -284,14 +292,14 @@ mod tests {
         let name: StreamName = "s/t".parse().unwrap();
         store.create_stream(&name, StreamOptions::new(1), false).await.unwrap();
         let stream = store.inner.stream(&name).unwrap();
-        let door = StoreDoor::open(&store);
+        let authenticator = StoreAuthenticator::open(&store);
         let peer = Peer { address: ([127, 0, 0, 1], 1).into(), secured: false, tls: false, node: None, os_user: None };
         let call = calls::find("weir.store.v1.Streams", "ListPins").unwrap();
-        let visit = weir_access::admit(&door, call, &peer, &Default::default()).await.unwrap();
-        let service = StreamsService(Context { store, door, stopping: CancellationToken::new() });
+        let call_context = weir_access::admit(&authenticator, call, &peer, &Default::default()).await.unwrap();
+        let service = StreamsService(Context { store, authenticator, stopping: CancellationToken::new() });
         let list = || {
             let mut request = Request::new(pb::StreamRef { stream: name.to_string() });
-            request.extensions_mut().insert(visit.clone());
+            request.extensions_mut().insert(call_context.clone());
             service.list_pins(request)
         };
         {

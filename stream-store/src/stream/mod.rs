@@ -19,7 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{error, warn};
-use weir_service::complaint::Complaint;
+use weir_service::log_throttle::LogThrottle;
 use weir_types::error::Facts;
 use weir_types::ids::{Epoch, PartitionId, PinHolder, ProducerId};
 use weir_types::store::{PartitionInfo, Pin, RecordFormat, StreamInfo, StreamOptions, TruncateReport};
@@ -67,7 +67,7 @@ pub(crate) struct StreamState {
     pub(crate) transactions: Arc<Transactions>,
     retention_is_held: AtomicBool,
     /// What was logged of maintenance that fails.
-    complaint: Mutex<Complaint>,
+    log_throttle: Mutex<LogThrottle>,
 }
 
 fn partition_dir(dir: &Path, partition: u32) -> PathBuf {
@@ -165,7 +165,7 @@ impl StreamState {
             fences,
             transactions,
             retention_is_held: AtomicBool::new(false),
-            complaint: Mutex::default(),
+            log_throttle: Mutex::default(),
         })
     }
 
@@ -274,7 +274,7 @@ impl StreamState {
     pub(crate) fn fence(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         self.fences.raise(name, epoch, now)?;
         // Appends that were let in before are in the log, or have failed, when this returns.
-        self.open_partitions().for_each(|partition| partition.settle());
+        self.open_partitions().for_each(|partition| partition.wait_for_appends());
         self.abort_fenced(name, epoch, now)
     }
 
@@ -319,10 +319,10 @@ impl StreamState {
 
     /// Logs how a round of maintenance has ended; on a full disk, all of them fail.
     pub(crate) fn note_maintenance(&self, now: Millis, done: &Result<()>) {
-        let mut complaint = self.complaint.lock();
+        let mut log_throttle = self.log_throttle.lock();
         match done {
-            Ok(()) => *complaint = Complaint::default(),
-            Err(error) if complaint.is_due(now) => {
+            Ok(()) => *log_throttle = LogThrottle::default(),
+            Err(error) if log_throttle.is_due(now) => {
                 warn!(stream = %self.name, %error, "maintenance failed, it is tried again")
             }
             Err(_) => {}

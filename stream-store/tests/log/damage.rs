@@ -14,14 +14,14 @@ use weir_types::stream::{Offset, StreamName};
 use crate::fixture::{
     P0, append, block, config, cut, files, filled, name, on_faulty_disk, partition_dir, read, runtime, values,
 };
-use crate::kill::killed;
+use weir_testkit::kill::killed;
 
 #[test]
 fn a_write_torn_at_any_byte_of_the_last_frame_loses_that_frame_only() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = filled(dir.path(), 3).await;
-        let killed = killed(dir.path());
+        let killed = killed(dir.path()).unwrap();
         drop(store);
         let log = files(killed.path(), "log").pop().unwrap();
         let whole = fs::read(&log).unwrap();
@@ -43,7 +43,7 @@ fn a_torn_write_is_cut_off_whatever_lies_in_the_pages_that_did_not_make_it() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let store = filled(dir.path(), 2).await;
-        let killed = killed(dir.path());
+        let killed = killed(dir.path()).unwrap();
         drop(store);
         let log = files(killed.path(), "log").pop().unwrap();
         let mut bytes = fs::read(&log).unwrap();
@@ -146,7 +146,7 @@ fn a_power_cut_that_takes_one_of_many_unsynced_frames_is_a_torn_write_and_the_lo
         for answer in answers {
             answer.await.unwrap().unwrap();
         }
-        let killed = killed(dir.path());
+        let killed = killed(dir.path()).unwrap();
         let log = files(killed.path(), "log").pop().unwrap();
         let whole = fs::read(&log).unwrap();
         let frame_len = (whole.len() - 32) / 8;

@@ -9,9 +9,6 @@ mod disks;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
-#[path = "../support/kill.rs"]
-mod kill;
-#[cfg(test)]
 mod lying;
 #[cfg(test)]
 mod pins;

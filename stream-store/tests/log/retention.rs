@@ -18,7 +18,7 @@ use weir_types::time::Millis;
 use crate::fixture::{
     FaultyDisk, P0, append, block, config, cut, files, filled, name, partition_dir, read, runtime, values,
 };
-use crate::kill::killed;
+use weir_testkit::kill::killed;
 
 #[test]
 fn retention_by_size_and_age_deletes_whole_segments_up_to_a_pin() {
@@ -216,7 +216,7 @@ fn a_producer_whose_records_were_all_truncated_is_remembered_by_a_store_that_was
         let store = filled(dir.path(), 0).await;
         assert_eq!(send(&store, 0).await, (Offset(0), false));
         store.truncate(&name(), cut(1), false).await.unwrap();
-        let killed = killed(dir.path());
+        let killed = killed(dir.path()).unwrap();
         drop(store);
         let store = Store::open(config(killed.path())).unwrap();
         assert_eq!(send(&store, 0).await, (Offset(0), true));

@@ -6,7 +6,7 @@ use weir_types::Code;
 use weir_types::store::TransactionState;
 
 use crate::fixture::{Stream, runtime, strings};
-use crate::kill::killed;
+use weir_testkit::kill::killed;
 
 /// One record of a producer in a transaction of its own, prepared under a mark if there is one.
 async fn write(stream: &mut Stream, transaction: &str, of: (&str, u64), mark: Option<u64>) {
@@ -67,7 +67,7 @@ fn a_rollback_commits_up_to_its_mark_and_aborts_and_fences_the_rest_of_older_epo
         write(&mut stream, "open", ("job.u.0", 1), None).await;
         write(&mut stream, "other", ("job2.u.0", 1), Some(5)).await;
         assert_eq!(stream.decide("job.u", Some((1, 5)), Some(2)).await.unwrap(), (1, 2));
-        let dir = killed(dir.path());
+        let dir = killed(dir.path()).unwrap();
         let mut stream = Stream { sequences: std::mem::take(&mut stream.sequences), ..Stream::open(dir.path()).await };
         assert_eq!(stream.committed().await[0], strings(&["covered"]), "another job's is not decided");
         assert_eq!(stream.state("other"), Some(TransactionState::Prepared));

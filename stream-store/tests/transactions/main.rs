@@ -6,9 +6,6 @@ mod families;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
-#[path = "../support/kill.rs"]
-mod kill;
-#[cfg(test)]
 mod model;
 #[cfg(test)]
 mod steps;

@@ -8,7 +8,7 @@ use weir_types::ids::{Epoch, TransactionNumber};
 use weir_types::store::Isolation;
 
 use crate::fixture::{Stream, files, id, name, producer, runtime};
-use crate::kill::killed;
+use weir_testkit::kill::killed;
 
 /// A step of the model.
 #[derive(Clone, Debug)]
@@ -211,7 +211,7 @@ proptest! {
             for op in ops {
                 match op {
                     Op::Reopen { kill, lose_indexes } => {
-                        let copy = kill.then(|| killed(dir.path()));
+                        let copy = kill.then(|| killed(dir.path()).unwrap());
                         let sequences = std::mem::take(&mut stream.sequences);
                         drop(stream);
                         dir = copy.unwrap_or(dir);

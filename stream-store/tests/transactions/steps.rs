@@ -18,7 +18,7 @@ use weir_types::stream::Offset;
 use weir_types::time::Millis;
 
 use crate::fixture::{LEASE_MS, Stream, config, cut, files, id, name, partition_dir, producer, runtime, spec, strings};
-use crate::kill::{copy_as_killed, killed};
+use weir_testkit::kill::{copy_as_killed, killed};
 
 #[test]
 fn committed_readers_see_all_of_a_transaction_or_nothing_and_in_order() {
@@ -83,7 +83,7 @@ fn a_kill_between_any_two_writes_of_any_step_loses_nothing_and_doubles_nothing()
         let dir = TempDir::new().unwrap();
         let mut stream = Stream::open(dir.path()).await;
         let mut images = Vec::new();
-        let mut take = |dir: &Path| images.push(Image { dir: killed(dir) });
+        let mut take = |dir: &Path| images.push(Image { dir: killed(dir).unwrap() });
         take(dir.path());
         let number = stream.begin("t", "p", 1).await;
         take(dir.path());
@@ -101,12 +101,12 @@ fn a_kill_between_any_two_writes_of_any_step_loses_nothing_and_doubles_nothing()
         for step in 0..images.len() {
             for (first, second) in [(0, 0), (1, 0), (0, 1), (1, 1)] {
                 let at = |extra: usize| (step + extra).min(images.len() - 1);
-                let mixed = killed(images[step].dir.path());
+                let mixed = killed(images[step].dir.path()).unwrap();
                 for (partition, from) in [(0, at(first)), (1, at(second))] {
                     let target = partition_dir(mixed.path(), partition);
                     fs::remove_dir_all(&target).unwrap();
                     fs::create_dir_all(&target).unwrap();
-                    copy_as_killed(&partition_dir(images[from].dir.path(), partition), &target);
+                    copy_as_killed(&partition_dir(images[from].dir.path(), partition), &target).unwrap();
                 }
                 // Records are written after the transaction is in the ledger, markers after the decision.
                 let decision = |step: usize| step == 4;
@@ -127,12 +127,12 @@ fn a_kill_between_any_two_writes_of_any_step_loses_nothing_and_doubles_nothing()
         }
         // The decision without any marker, and with one: the ledger of the last step over the logs before it.
         for marked in [None, Some(0), Some(1)] {
-            let mixed = killed(images[4].dir.path());
+            let mixed = killed(images[4].dir.path()).unwrap();
             for partition in [0, 1].into_iter().filter(|partition| Some(*partition) != marked) {
                 let target = partition_dir(mixed.path(), partition);
                 fs::remove_dir_all(&target).unwrap();
                 fs::create_dir_all(&target).unwrap();
-                copy_as_killed(&partition_dir(images[3].dir.path(), partition), &target);
+                copy_as_killed(&partition_dir(images[3].dir.path(), partition), &target).unwrap();
             }
             let stream = Stream::open(mixed.path()).await;
             assert_eq!(stream.committed().await, [strings(&["a"]), strings(&["b"])], "{marked:?}");
@@ -157,10 +157,10 @@ fn a_marker_torn_at_any_byte_is_written_again() {
         let before = fs::metadata(&files(dir.path(), 0, "log")[0]).unwrap().len();
         stream.abort("gone").await.unwrap();
         stream.commit("kept").await.unwrap();
-        let image = killed(dir.path());
+        let image = killed(dir.path()).unwrap();
         let whole = fs::read(&files(image.path(), 0, "log")[0]).unwrap();
         for len in before as usize..whole.len() {
-            let torn = killed(image.path());
+            let torn = killed(image.path()).unwrap();
             fs::write(&files(torn.path(), 0, "log")[0], &whole[..len]).unwrap();
             let stream = Stream::open(torn.path()).await;
             assert_eq!(stream.committed().await, [strings(&["a"]), strings(&[])], "cut at {len}");
@@ -457,7 +457,7 @@ fn a_disk_that_fails_while_markers_are_written_changes_no_decision() {
 
         // What is prepared is durable, also where appends are not fsynced.
         disk.fail_sync.store(true, Ordering::SeqCst);
-        let image = killed(dir.path());
+        let image = killed(dir.path()).unwrap();
         assert_eq!(stream.prepare("t").await.unwrap_err().code, Code::Io);
         assert_eq!(stream.state("t"), Some(TransactionState::Open));
         disk.fail_sync.store(false, Ordering::SeqCst);

@@ -127,8 +127,8 @@ impl DataPlane {
     }
 
     /// Waits until peers have taken everything that was sent to them.
-    pub async fn settled(&self) {
-        self.peers.settled().await;
+    pub async fn drained(&self) {
+        self.peers.drained().await;
     }
 
     /// Answers peers until `shutdown` is cancelled, then breaks what is left.

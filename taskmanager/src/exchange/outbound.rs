@@ -52,7 +52,7 @@ impl Peers {
     }
 
     /// Waits until every stream has ended.
-    pub(super) async fn settled(&self) {
+    pub(super) async fn drained(&self) {
         self.streams.close();
         self.streams.wait().await;
     }

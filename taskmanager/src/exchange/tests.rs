@@ -143,7 +143,7 @@ async fn what_was_sent_last_arrives_though_no_other_channel_is_left() {
         }
         assert!(matches!(receiver.recv().await.unwrap(), Element::EndOfInput));
     }
-    a.plane.settled().await;
+    a.plane.drained().await;
 }
 
 #[tokio::test]

@@ -253,5 +253,4 @@ impl Assembler {
 }
 
 #[cfg(test)]
-#[path = "wire_tests.rs"]
 mod tests;

@@ -54,7 +54,7 @@ const TELLING_ROWS: u64 = 1000;
 pub trait Control: Send + Sync {
     /// The splits of a table, where a new job begins to read them. This is asked again when a job is restored: what has come since is
     /// then read as well.
-    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
+    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         let kind = source.spec.connector.kind;
         Err(Error::new(Code::Unsupported, format!("connector {kind} is not a source")))
     }
@@ -190,7 +190,7 @@ pub trait Control: Send + Sync {
     /// # Errors
     /// `OUTPUT_LOST` if the settlement was carried out except for transactions that no longer exist. The detail names them. The
     /// call is repeated after any other error.
-    async fn settle(
+    async fn resolve_output(
         &self,
         _store: &StoreClient,
         _job: &JobRecord,
@@ -205,7 +205,7 @@ pub trait Control: Send + Sync {
     /// long ago, so a transaction of which no trace is left counts as committed.
     ///
     /// # Errors
-    /// As for [`Control::settle`].
+    /// As for [`Control::resolve_output`].
     async fn commit_restored(
         &self,
         _store: &StoreClient,
@@ -273,7 +273,7 @@ impl Names<'_> {
 
 /// What a source will read.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Found {
+pub struct DiscoveredSplits {
     /// All splits, at the positions where a new job begins.
     pub splits: Vec<SplitPosition>,
     /// The reader group of the stream store that keeps the job's place.
@@ -282,7 +282,7 @@ pub struct Found {
     pub warnings: Vec<String>,
 }
 
-impl From<Vec<SplitPosition>> for Found {
+impl From<Vec<SplitPosition>> for DiscoveredSplits {
     fn from(splits: Vec<SplitPosition>) -> Self {
         Self { splits, group: None, warnings: Vec::new() }
     }

@@ -7,7 +7,7 @@ use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Declared, Descriptor, OptionKind, OptionSpec, Partitions, Refusal,
 };
 use weir_types::graph::ConnectorSpec;
-use weir_types::output::Place;
+use weir_types::output::OutputTarget;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
@@ -193,8 +193,8 @@ impl Connector for Files {
     }
 
     /// Files appear at checkpoints anyway.
-    fn output(&self, table: &ConnectorSpec) -> Result<Option<Place>> {
-        Ok(Some(Place::local("directory", path(table)?.to_owned())))
+    fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
+        Ok(Some(OutputTarget::local("directory", path(table)?.to_owned())))
     }
 }
 

@@ -48,9 +48,9 @@ fn visible(table: &Path) -> Vec<String> {
     found
 }
 
-fn settle(table: &Path, barrier: BarrierId) {
+fn resolve_output(table: &Path, barrier: BarrierId) {
     let commit = Some(CommitMark { writers: Attempt(3).into(), barrier });
-    parts::settle(table, "job0-sink_1__", ChainId(0), &Settlement { commit, below: None }).unwrap();
+    parts::resolve_output(table, "job0-sink_1__", ChainId(0), &Settlement { commit, below: None }).unwrap();
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn rows_are_read_back_from_their_partitions() {
     sink.write(&batch(rows(&[(5, Some("c"))]))).unwrap();
     sink.prepare(&barrier(1)).unwrap().await.unwrap();
     assert_eq!(visible(directory.path()), Vec::<String>::new());
-    settle(directory.path(), BarrierId(1));
+    resolve_output(directory.path(), BarrierId(1));
     let files = visible(directory.path());
     let expected = [
         "day=__DEFAULT_PARTITION__/part-job0-sink_1__-3-0-1.csv",
@@ -93,7 +93,7 @@ async fn a_partition_is_marked_by_the_first_snapshot_behind_its_end() {
     sink.write(&batch(rows(&[(1, Some("1970-01-01"))]))).unwrap();
     sink.advance(Watermark(DAY - 1));
     sink.prepare(&barrier(1)).unwrap().await.unwrap();
-    settle(directory.path(), BarrierId(1));
+    resolve_output(directory.path(), BarrierId(1));
     sink.committed(BarrierId(1));
     assert!(!is_marked("day=1970-01-01"));
 
@@ -101,13 +101,13 @@ async fn a_partition_is_marked_by_the_first_snapshot_behind_its_end() {
     sink.advance(Watermark(DAY));
     assert!(sink.prepare(&barrier(2)).unwrap().await.unwrap().is_some());
     assert!(!is_marked("day=1970-01-01"), "the snapshot may fail yet");
-    settle(directory.path(), BarrierId(2));
+    resolve_output(directory.path(), BarrierId(2));
     assert!(is_marked("day=1970-01-01") && !is_marked("day=1970-01-02"));
 
     // No rows come any more, and the partition is complete all the same.
     sink.advance(Watermark::MAX);
     sink.finish().await.unwrap();
-    settle(directory.path(), END_OF_INPUT);
+    resolve_output(directory.path(), END_OF_INPUT);
     assert!(is_marked("day=1970-01-02"));
     assert!(!directory.path().join(".staged").exists(), "nothing is left");
 }
@@ -123,7 +123,7 @@ async fn files_are_closed_when_they_are_large_or_old() {
         let prepared = sink.prepare(&barrier(1)).unwrap().await.unwrap().unwrap();
         let handle = r#"{"family":"job0-sink_1__","attempt":3,"subtask":0,"files":3}"#.to_owned();
         assert_eq!(PreparedTransaction::decode_all(&prepared), [PreparedTransaction { barrier: BarrierId(1), handle }]);
-        settle(directory.path(), BarrierId(1));
+        resolve_output(directory.path(), BarrierId(1));
         let files = visible(directory.path());
         let rows: Vec<String> =
             files.iter().map(|file| fs::read_to_string(directory.path().join(file)).unwrap()).collect();
@@ -141,7 +141,7 @@ async fn more_partitions_than_may_be_open_are_written_all_the_same() {
         sink.write(&batch(rows(&all))).unwrap();
     }
     sink.finish().await.unwrap();
-    settle(directory.path(), END_OF_INPUT);
+    resolve_output(directory.path(), END_OF_INPUT);
     let mut lines = 0;
     for file in visible(directory.path()) {
         let day = file.strip_prefix("day=").unwrap().split('/').next().unwrap().to_owned();

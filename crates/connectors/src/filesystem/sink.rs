@@ -22,14 +22,14 @@ use weir_types::snapshot::Barrier;
 
 use super::part_files::{PartFiles, Piece};
 use super::partitions::{Partition, Partitions};
-use crate::changes::Written;
+use crate::changes::ChangeEncoding;
 use crate::format::{self, Encode, Records};
 use crate::writer::{Blocking, Writer};
 
 /// Writes rows to part files.
 pub(super) struct FilesystemSink {
     table: String,
-    written: Written,
+    written: ChangeEncoding,
     partitions: Partitions,
     /// The columns that are in the files.
     stored: Vec<usize>,
@@ -49,7 +49,7 @@ impl FilesystemSink {
         let files = PartFiles::new(context, super::extension(&context.spec.connector), mark, framing)?;
         Ok(Self {
             table: context.spec.table.clone(),
-            written: Written::of(&context.spec.connector),
+            written: ChangeEncoding::of(&context.spec.connector),
             partitions,
             stored,
             encoder,

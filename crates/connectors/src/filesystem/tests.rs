@@ -220,10 +220,10 @@ fn visible(directory: &Path) -> Vec<String> {
 }
 
 /// What the JobManager does when a snapshot is complete, or before an attempt begins.
-fn settle(directory: &Path, commit: (u32, BarrierId), below: Option<u32>) {
+fn resolve_output(directory: &Path, commit: (u32, BarrierId), below: Option<u32>) {
     let commit = Some(CommitMark { writers: Attempt(commit.0).into(), barrier: commit.1 });
     let settlement = Settlement { commit, below: below.map(|below| Attempt(below).into()) };
-    parts::settle(directory, "job0-sink_1__", ChainId(0), &settlement).unwrap();
+    parts::resolve_output(directory, "job0-sink_1__", ChainId(0), &settlement).unwrap();
 }
 
 #[tokio::test]
@@ -255,7 +255,7 @@ async fn binary_files_are_read_on_from_every_position_that_was_given() {
             sink.ready().await.unwrap();
         }
         sink.finish().await.unwrap();
-        settle(directory.path(), (1, END_OF_INPUT), Some(2));
+        resolve_output(directory.path(), (1, END_OF_INPUT), Some(2));
         let [file] = visible(directory.path()).try_into().unwrap();
         let all = table.read(files(&[&file]), 3000).await.unwrap();
         assert_eq!(all.rows(&table.schema), rows(0..20_000), "{format}");
@@ -278,7 +278,7 @@ async fn a_container_may_be_read_in_parts() {
     let mut sink = table.sink(1, 1).unwrap();
     sink.write(&batch(rows(0..20_000))).unwrap();
     sink.finish().await.unwrap();
-    settle(directory.path(), (1, END_OF_INPUT), Some(2));
+    resolve_output(directory.path(), (1, END_OF_INPUT), Some(2));
     let [file] = visible(directory.path()).try_into().unwrap();
     let length = fs::metadata(directory.path().join(&file)).unwrap().len();
     let mut found = Vec::new();
@@ -318,14 +318,14 @@ async fn part_files_are_hidden_until_they_are_committed_and_hold_what_came_befor
     };
     assert_eq!(listed(prepared.await.unwrap()), [(1, 1)]);
     assert_eq!(visible(&path), Vec::<String>::new());
-    settle(&path, (3, BarrierId(1)), None);
+    resolve_output(&path, (3, BarrierId(1)), None);
     sink.committed(BarrierId(1));
     assert_eq!(visible(&path), names[..1]);
     // What was written after the barrier is part of the next one; an aborted snapshot leaves it to the one after.
     assert!(sink.prepare(&barrier(2)).unwrap().await.unwrap().is_some());
     assert_eq!(listed(sink.prepare(&barrier(3)).unwrap().await.unwrap()), [(2, 1)]);
     assert_eq!(visible(&path), names[..1]);
-    settle(&path, (3, BarrierId(3)), None);
+    resolve_output(&path, (3, BarrierId(3)), None);
     sink.committed(BarrierId(3));
     // Nothing was written between two barriers: no file.
     assert_eq!(sink.prepare(&barrier(4)).unwrap().await.unwrap(), None);
@@ -336,7 +336,7 @@ async fn part_files_are_hidden_until_they_are_committed_and_hold_what_came_befor
     );
     sink.write(&batch(rows(5..6))).unwrap();
     sink.finish().await.unwrap();
-    settle(&path, (3, END_OF_INPUT), Some(4));
+    resolve_output(&path, (3, END_OF_INPUT), Some(4));
     let all = visible(&path);
     let read = table.read(files(&all.iter().map(String::as_str).collect::<Vec<_>>()), 100).await.unwrap();
     assert_eq!(read.rows(&table.schema), rows(0..6));
@@ -352,14 +352,14 @@ async fn a_rollback_removes_what_nobody_committed_and_whoever_was_replaced_can_a
         old.write(&batch(rows(number..number + 1))).unwrap();
         old.prepare(&barrier(number as u64)).unwrap().await.unwrap();
     }
-    settle(directory.path(), (3, BarrierId(1)), Some(4));
+    resolve_output(directory.path(), (3, BarrierId(1)), Some(4));
     let mut new = table.sink(4, 0).unwrap();
     new.write(&batch(rows(2..3))).unwrap();
     new.prepare(&barrier(3)).unwrap().await.unwrap();
     // It does not know that it was replaced.
     old.write(&batch(rows(2..3))).unwrap();
     old.prepare(&barrier(3)).unwrap().await.unwrap();
-    settle(directory.path(), (4, BarrierId(3)), None);
+    resolve_output(directory.path(), (4, BarrierId(3)), None);
     let names = visible(directory.path());
     assert_eq!(names, ["part-job0-sink_1__-3-0-0.csv", "part-job0-sink_1__-4-0-0.csv"]);
     let text: String = names.iter().map(|name| fs::read_to_string(directory.path().join(name)).unwrap()).collect();

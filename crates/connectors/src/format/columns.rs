@@ -13,7 +13,7 @@ use weir_functions::types;
 
 use super::json_text::Cursor;
 use super::times::Units;
-use super::{Columns, Flaw, scalars, times};
+use super::{Columns, DecodeError, scalars, times};
 
 const DOUBTFUL_DATE: &str = "a number in a DATE column gives a date before 1900 or after 2100, so it may not count days; set \
     'json.date-unit' to 'd', 's', 'ms', 'us' or 'ns'";
@@ -24,7 +24,7 @@ const DOUBTFUL_TIMESTAMP: &str = "a number in a TIMESTAMP column is read in the 
 
 /// How values that are no texts of their own were written, where somebody says so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Written {
+pub(super) enum ValueEncoding {
     /// Numbers in columns of dates and times have these units, or else the unit of their type.
     Counting(Units),
     /// Strings are the unscaled value of a decimal of this scale, in base64. Numbers are never base64.
@@ -36,7 +36,7 @@ pub(super) struct Column {
     field: FieldRef,
     nulls: NullsBuilder,
     pub(super) values: Values,
-    written: Written,
+    written: ValueEncoding,
     /// That of the last timestamp.
     minute: times::Minute,
 }
@@ -99,7 +99,7 @@ impl Column {
             field: Arc::clone(field),
             nulls: NullsBuilder::default(),
             values,
-            written: Written::Counting(Units::default()),
+            written: ValueEncoding::Counting(Units::default()),
             minute: times::Minute::default(),
         }
     }
@@ -136,7 +136,7 @@ impl Column {
     }
 
     /// Says how its values are written, and those within it.
-    pub(super) fn expect(&mut self, written: Written) {
+    pub(super) fn expect(&mut self, written: ValueEncoding) {
         self.written = written;
         match &mut self.values {
             Values::Rows(columns) => columns.all.iter_mut().for_each(|column| column.expect(written)),
@@ -151,7 +151,7 @@ impl Column {
     pub(super) fn push_text(&mut self, text: &str) -> bool {
         let Values::Texts(bytes, ends) = &mut self.values else {
             return match self.written {
-                Written::Unscaled(scale) => self.push_base64_decimal(text, scale.into()),
+                ValueEncoding::Unscaled(scale) => self.push_base64_decimal(text, scale.into()),
                 _ => self.push_parsed(text),
             };
         };
@@ -208,7 +208,7 @@ impl Column {
     pub(super) fn push_number(&mut self, number: &str) -> bool {
         let fits = match &mut self.values {
             Values::Integers(values, count) => {
-                let units = if let Written::Counting(units) = self.written { units } else { Units::default() };
+                let units = if let ValueEncoding::Counting(units) = self.written { units } else { Units::default() };
                 push(values, count.of_number(number, units))
             }
             Values::Booleans(_) | Values::Bytes(..) => return false,
@@ -221,7 +221,7 @@ impl Column {
     /// Returns a warning if the last value, which was a number, is a date or time whose unit is not declared and may be another one.
     #[inline]
     pub(super) fn unit_warning(&self) -> Option<&'static str> {
-        let (Values::Integers(values, count), Written::Counting(units)) = (&self.values, &self.written) else {
+        let (Values::Integers(values, count), ValueEncoding::Counting(units)) = (&self.values, &self.written) else {
             return None;
         };
         let value = *values.last()?;
@@ -270,9 +270,9 @@ impl Column {
     ///
     /// # Errors
     /// If the column is NOT NULL.
-    pub(super) fn push_null(&mut self) -> Result<(), Flaw> {
+    pub(super) fn push_null(&mut self) -> Result<(), DecodeError> {
         if !self.field.is_nullable() {
-            return Err(Flaw::of("the column is NOT NULL").within(self.name()));
+            return Err(DecodeError::of("the column is NOT NULL").within(self.name()));
         }
         self.push_nothing();
         Ok(())
@@ -317,11 +317,11 @@ impl Column {
     }
 
     /// What is wrong with a value that does not fit.
-    pub(super) fn misfit(&self, value: &str) -> Flaw {
+    pub(super) fn misfit(&self, value: &str) -> DecodeError {
         let shown: String = value.chars().take(100).collect();
         let cut = if shown.len() < value.len() { "…" } else { "" };
         let what = format!("{shown}{cut} is no {}", types::name(self.field.data_type()));
-        Flaw::of(what).within(self.name())
+        DecodeError::of(what).within(self.name())
     }
 
     /// Whether it holds dates or times.

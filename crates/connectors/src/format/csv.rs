@@ -18,7 +18,7 @@ use self::null_literal::{NullLiteral, NullMatch};
 use super::columns::Values;
 use super::csv_fields::Marks;
 use super::rows::{Decoder, Misfits, Read, Rows};
-use super::{Column, Encode, Flaw, Records, check_types, csv_lines, is_scalar, json, written};
+use super::{Column, DecodeError, Encode, Records, check_types, csv_lines, is_scalar, json, written};
 
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
@@ -167,7 +167,7 @@ struct Lines {
 
 impl Lines {
     /// Appends fields to as many columns as there are. Answers how many the record has, and whether the last one is empty.
-    fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), Flaw> {
+    fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), DecodeError> {
         let marks = self.options.marks;
         let (mut next, mut count, mut is_last_empty) = (Some(0), 0, false);
         while let Some(start) = next {
@@ -215,7 +215,7 @@ impl Lines {
 
     /// Appends the row of a record.
     #[inline(always)]
-    fn push_row(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn push_row(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let ended = match self.push_fields(record, rows) {
             Ok((count, _)) if count == rows.columns.all.len() => return rows.end(RowOp::Insert),
             Ok((count, is_last_empty)) => self.end_uneven_row(record, count, is_last_empty, rows),
@@ -229,7 +229,13 @@ impl Lines {
     }
 
     /// Ends the row of a record that has `count` fields, more or fewer than the table has columns.
-    fn end_uneven_row(&mut self, record: &str, count: usize, is_last_empty: bool, rows: &mut Rows) -> Result<(), Flaw> {
+    fn end_uneven_row(
+        &mut self,
+        record: &str,
+        count: usize,
+        is_last_empty: bool,
+        rows: &mut Rows,
+    ) -> Result<(), DecodeError> {
         let width = rows.columns.all.len();
         if self.has_trailing_delimiter(count, is_last_empty, width) {
             if self.warnings.contains(Ambiguity::TrailingDelimiter) {
@@ -239,7 +245,7 @@ impl Lines {
         }
         // As in Flink, missing fields are NULL if the table ignores parse errors.
         let is_padded =
-            count < width && rows.columns.all[count..].iter_mut().all(|column| rows.misfits.settle(column, "").is_ok());
+            count < width && rows.columns.all[count..].iter_mut().all(|column| rows.misfits.handle(column, "").is_ok());
         if is_padded {
             rows.end(RowOp::Insert)
         } else {
@@ -254,7 +260,7 @@ impl Lines {
 
     /// The error for a record with a wrong number of fields. It explains more than the error for a value in the wrong column.
     #[cold]
-    fn wrong_count(&mut self, record: &str, width: usize) -> Option<Flaw> {
+    fn wrong_count(&mut self, record: &str, width: usize) -> Option<DecodeError> {
         let marks = self.options.marks;
         let mut count = 0;
         let mut is_last_empty = false;
@@ -283,11 +289,11 @@ fn can_be_value(column: &mut Column, text: &str) -> bool {
 }
 
 impl Read for Lines {
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         self.read_text(json::text(record)?, rows)
     }
 
-    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         // Exports that were concatenated have a byte order mark at the start of each part.
         let record = record.strip_prefix('\u{feff}').unwrap_or(record);
         let marks = self.options.marks;
@@ -308,7 +314,7 @@ impl Read for Lines {
 }
 
 /// Appends a field that is no single value: an ARRAY or a ROW, or else one that does not fit.
-fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &mut Misfits) -> Result<(), Flaw> {
+fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &mut Misfits) -> Result<(), DecodeError> {
     let mut parts = text.split(char::from(options.element_delimiter));
     let mut push = |column: &mut Column, part: &str| {
         if options.match_null(column, part, part) != NullMatch::Value {
@@ -316,7 +322,7 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
         } else if column.push_text(part) {
             Ok(())
         } else {
-            misfits.settle(column, part)
+            misfits.handle(column, part)
         }
     };
     let pushed = match &mut column.values {
@@ -325,7 +331,7 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
         Values::Rows(fields) if parts.clone().count() == fields.all.len() => {
             fields.all.iter_mut().zip(parts).try_for_each(|(field, part)| push(field, part))
         }
-        _ => return misfits.settle(column, text).map_err(|flaw| explained(flaw, column, text, options)),
+        _ => return misfits.handle(column, text).map_err(|flaw| explained(flaw, column, text, options)),
     };
     pushed.map_err(|flaw| flaw.within(column.name()))?;
     column.end_nested();
@@ -333,11 +339,11 @@ fn push_parts(column: &mut Column, text: &str, options: &CsvOptions, misfits: &m
 }
 
 /// Appends an ARRAY as PostgreSQL writes it, `{1,NULL,"a \"b\""}`; `inner` is the part between the braces.
-fn push_postgresql_array(column: &mut Column, inner: &str, misfits: &mut Misfits) -> Result<(), Flaw> {
+fn push_postgresql_array(column: &mut Column, inner: &str, misfits: &mut Misfits) -> Result<(), DecodeError> {
     const ELEMENTS: Marks = Marks { escape: Some(b'\\'), trims_spaces: true, ..Marks::STANDARD };
     // An array of several dimensions begins with another brace.
     let (Values::Lists(elements, _), false) = (&mut column.values, inner.starts_with('{')) else {
-        return misfits.settle(column, &format!("{{{inner}}}"));
+        return misfits.handle(column, &format!("{{{inner}}}"));
     };
     if !inner.is_empty() {
         let pushed = ELEMENTS.fields(inner, &mut String::new(), |written, text| {
@@ -346,7 +352,7 @@ fn push_postgresql_array(column: &mut Column, inner: &str, misfits: &mut Misfits
             } else if elements.push_text(text) {
                 Ok(())
             } else {
-                misfits.settle(elements, text)
+                misfits.handle(elements, text)
             }
         });
         pushed.map_err(|flaw| flaw.within(column.name()))?;
@@ -356,7 +362,7 @@ fn push_postgresql_array(column: &mut Column, inner: &str, misfits: &mut Misfits
 }
 
 /// The flaw with what may be behind it.
-fn explained(flaw: Flaw, column: &Column, text: &str, options: &CsvOptions) -> Flaw {
+fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOptions) -> DecodeError {
     const NULLS: [&str; 8] = ["null", "\\n", "na", "n/a", "none", "nan", "nil", "-"];
     let text = text.trim();
     if NULLS.contains(&text.to_ascii_lowercase().as_str()) {
@@ -372,9 +378,9 @@ fn explained(flaw: Flaw, column: &Column, text: &str, options: &CsvOptions) -> F
     flaw
 }
 
-fn count_differs(record: &str, fields: usize, columns: usize, delimiter: u8) -> Flaw {
+fn count_differs(record: &str, fields: usize, columns: usize, delimiter: u8) -> DecodeError {
     let of = |count: usize, what: &str| if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") };
-    let flaw = Flaw::of(format!("the record has {}, the table {}", of(fields, "field"), of(columns, "column")));
+    let flaw = DecodeError::of(format!("the record has {}, the table {}", of(fields, "field"), of(columns, "column")));
     let has_padded_quote = |field: &str| field.starts_with(' ') && field.trim_start().starts_with('"');
     if fields > columns && record.split(char::from(delimiter)).any(has_padded_quote) {
         return flaw.with_hint("If a space precedes the opening quote of a field, set 'csv.trim-spaces' = 'true'.");

@@ -2,7 +2,7 @@
 
 use weir_functions::scan;
 
-use super::Flaw;
+use super::DecodeError;
 
 /// What sets fields apart, as a table's options say.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +62,8 @@ impl Marks {
         self,
         record: &str,
         unescaped: &mut String,
-        mut take: impl FnMut(&str, &str) -> Result<(), Flaw>,
-    ) -> Result<(), Flaw> {
+        mut take: impl FnMut(&str, &str) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         let mut next = Some(0);
         while let Some(start) = next {
             next = self.field(record, start, unescaped, &mut take)?;
@@ -78,8 +78,8 @@ impl Marks {
         record: &str,
         mut start: usize,
         unescaped: &mut String,
-        take: impl FnOnce(&str, &str) -> Result<(), Flaw>,
-    ) -> Result<Option<usize>, Flaw> {
+        take: impl FnOnce(&str, &str) -> Result<(), DecodeError>,
+    ) -> Result<Option<usize>, DecodeError> {
         let bytes = record.as_bytes();
         if self.trims_spaces {
             start += bytes[start..].iter().take_while(|byte| self.is_padding(**byte)).count();
@@ -124,14 +124,15 @@ impl Marks {
     }
 
     /// The field that a text begins with, in quotes, and what follows its delimiter.
-    fn quoted<'a>(self, text: &'a str, unescaped: &mut String) -> Result<(&'a str, Option<&'a str>), Flaw> {
+    fn quoted<'a>(self, text: &'a str, unescaped: &mut String) -> Result<(&'a str, Option<&'a str>), DecodeError> {
         unescaped.clear();
         let bytes = text.as_bytes();
         let (quote, escape) = (self.quote.unwrap_or_default(), self.escape);
         let mut at = 1;
         loop {
             let special = memchr::memchr2(quote, escape.unwrap_or(quote), &bytes[at..]);
-            let end = at + special.ok_or_else(|| Flaw::of("a quote is missing: the record ends within a field"))?;
+            let end =
+                at + special.ok_or_else(|| DecodeError::of("a quote is missing: the record ends within a field"))?;
             unescaped.push_str(&text[at..end]);
             at = end + 1;
             if Some(bytes[end]) == escape {
@@ -146,7 +147,7 @@ impl Marks {
         let behind =
             text[at..].trim_start_matches(|next| matches!(next, ' ' | '\t') && next != char::from(self.delimiter));
         match behind.strip_prefix(char::from(self.delimiter)) {
-            None if !behind.is_empty() => Err(Flaw::of("text follows a closing quote").with_hint(
+            None if !behind.is_empty() => Err(DecodeError::of("text follows a closing quote").with_hint(
                 "Where quotes are a part of the texts, set 'csv.disable-quote-character' = 'true'; where a backslash stands \
                  before quotes within quotes, 'csv.escape-character' = '\\'.",
             )),

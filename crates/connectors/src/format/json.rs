@@ -12,12 +12,12 @@ use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
 
-use super::columns::{Count, Values, Written};
+use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
 use super::members::Member;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::times::{SECONDS_A_DAY, Units};
-use super::{Column, Columns, Flaw, check_types, is_scalar};
+use super::{Column, Columns, DecodeError, check_types, is_scalar};
 
 /// The option that skips malformed records.
 pub(crate) const IGNORE_ERRORS: &str = "json.ignore-parse-errors";
@@ -28,7 +28,7 @@ pub(super) fn has_type(data_type: &DataType) -> bool {
 }
 
 /// The units that a table declares for numbers in columns of dates and times.
-pub(super) fn numbers(spec: &ConnectorSpec) -> Written {
+pub(super) fn numbers(spec: &ConnectorSpec) -> ValueEncoding {
     let per_day = |option: &str| match spec.text(option)? {
         "d" => Some(1),
         "s" => Some(SECONDS_A_DAY),
@@ -38,7 +38,7 @@ pub(super) fn numbers(spec: &ConnectorSpec) -> Written {
         _ => None,
     };
     let timestamp = per_day(TIMESTAMP_UNIT);
-    Written::Counting(Units { date: per_day(DATE_UNIT), time: per_day(TIME_UNIT).or(timestamp), timestamp })
+    ValueEncoding::Counting(Units { date: per_day(DATE_UNIT), time: per_day(TIME_UNIT).or(timestamp), timestamp })
 }
 
 /// The hint for a number that does not fit a column of dates or times.
@@ -76,17 +76,17 @@ pub(super) struct Objects {
 }
 
 impl Read for Objects {
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         self.read_text(text(record)?, rows)
     }
 
-    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         if !text.starts_with("{\"") {
             if !text.is_empty() && text.trim_ascii().is_empty() {
                 return Ok(());
             }
             if matches!(text.trim(), "[" | "{") {
-                return Err(Flaw::of("the object goes on in the next line").with_hint(
+                return Err(DecodeError::of("the object goes on in the next line").with_hint(
                     "Write each object in a line of its own, for example with `jq -c`, or `jq -c '.[]'` for an array.",
                 ));
             }
@@ -100,17 +100,17 @@ impl Read for Objects {
                     self.row(&mut cursor, rows)?;
                 }
             }
-            _ => return Err(Flaw::of("not a JSON object")),
+            _ => return Err(DecodeError::of("not a JSON object")),
         }
         self.raise_warnings(rows);
-        if cursor.peek().is_some() { Err(Flaw::of("not exactly one JSON object")) } else { Ok(()) }
+        if cursor.peek().is_some() { Err(DecodeError::of("not exactly one JSON object")) } else { Ok(()) }
     }
 }
 
 /// A record's text.
-pub(super) fn text(record: &[u8]) -> Result<&str, Flaw> {
+pub(super) fn text(record: &[u8]) -> Result<&str, DecodeError> {
     simdutf8::basic::from_utf8(record).map_err(|_| {
-        Flaw::of("the text is not in UTF-8")
+        DecodeError::of("the text is not in UTF-8")
             .with_hint("Save the data in UTF-8, for example with `iconv -f WINDOWS-1252 -t UTF-8`.")
     })
 }
@@ -126,9 +126,9 @@ impl Objects {
     }
 
     #[inline(always)]
-    fn row(&mut self, cursor: &mut Cursor<'_>, rows: &mut Rows) -> Result<(), Flaw> {
+    fn row(&mut self, cursor: &mut Cursor<'_>, rows: &mut Rows) -> Result<(), DecodeError> {
         if cursor.peek() != Some(b'{') {
-            return Err(Flaw::of("not a JSON object"));
+            return Err(DecodeError::of("not a JSON object"));
         }
         let at = rows.len();
         self.object(&mut rows.columns, at, cursor, &mut rows.misfits)?;
@@ -142,7 +142,7 @@ impl Objects {
         at: usize,
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         cursor.pass();
         let (mut member, mut filled) = (0, 0);
         loop {
@@ -179,7 +179,7 @@ impl Objects {
         column: &mut Column,
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let first = cursor.peek();
         if column.is_integer()
             && let Some(behind) = column.push_small_integer(cursor.small_integer())
@@ -190,14 +190,14 @@ impl Objects {
         match first {
             Some(b'"') => {
                 let text = cursor.string(&mut self.text)?;
-                if column.push_text(text) { Ok(()) } else { misfits.settle(column, text) }
+                if column.push_text(text) { Ok(()) } else { misfits.handle(column, text) }
             }
             Some(b'{' | b'[') => self.nested(column, cursor, misfits),
             _ => self.word(column, cursor, misfits),
         }
     }
 
-    fn word(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn word(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), DecodeError> {
         let word = cursor.word()?;
         let fits = match word {
             "null" => return column.push_null(),
@@ -213,13 +213,18 @@ impl Objects {
             return Ok(());
         }
         misfits
-            .settle(column, word)
+            .handle(column, word)
             .map_err(|flaw| if column.is_temporal() { flaw.with_hint(unit_hint(column)) } else { flaw })
     }
 
     /// An object or an array.
     #[inline(never)]
-    fn nested(&mut self, column: &mut Column, cursor: &mut Cursor<'_>, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn nested(
+        &mut self,
+        column: &mut Column,
+        cursor: &mut Cursor<'_>,
+        misfits: &mut Misfits,
+    ) -> Result<(), DecodeError> {
         let (at, is_object) = (column.len(), cursor.peek() == Some(b'{'));
         let read = match &mut column.values {
             Values::Rows(columns) if is_object => self.object(columns, at, cursor, misfits),
@@ -240,7 +245,7 @@ impl Objects {
             _ => {
                 let value = cursor.skip()?;
                 if !column.is_text() {
-                    return if column.push_variable_scale(value) { Ok(()) } else { misfits.settle(column, value) };
+                    return if column.push_variable_scale(value) { Ok(()) } else { misfits.handle(column, value) };
                 }
                 self.text.clear();
                 push_without_blanks(value, &mut self.text);
@@ -259,7 +264,7 @@ impl Objects {
         entries: &mut [Column; 2],
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let [keys, values] = entries;
         let (first, start) = (keys.len(), *cursor);
         let mut names = Vec::new();
@@ -298,13 +303,13 @@ impl Objects {
 
 /// Refuses a record that lacks a column. In a table of upserts, what deletes the row of a key has nothing but the key and the
 /// mark that it does; all others lack the mark.
-fn check_complete(columns: &Columns, at: usize) -> Result<(), Flaw> {
+fn check_complete(columns: &Columns, at: usize) -> Result<(), DecodeError> {
     let is_mark = |column: &&Column| column.name() == DELETED_COLUMN;
     if columns.all.iter().find(is_mark).is_some_and(|mark| mark.len() > at) {
         return Ok(());
     }
     match columns.all.iter().find(|column| column.len() == at && !is_mark(column)) {
-        Some(missing) => Err(Flaw::of(format!("the field '{}' is missing", missing.name()))),
+        Some(missing) => Err(DecodeError::of(format!("the field '{}' is missing", missing.name()))),
         None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@
 
 use weir_functions::scan;
 
-use super::Flaw;
+use super::DecodeError;
 
 /// Objects and arrays nested deeper are malformed.
 const DEPTH_MAX: usize = 512;
@@ -149,7 +149,7 @@ impl<'a> Cursor<'a> {
     /// Moves to the next member or element and returns true, or passes over the `closing` bracket and returns false.
     /// The cursor must be after the opening bracket or after a value.
     #[inline(always)]
-    fn next_item(&mut self, opening: u8, closing: u8) -> Result<bool, Flaw> {
+    fn next_item(&mut self, opening: u8, closing: u8) -> Result<bool, DecodeError> {
         let next = self.peek().ok_or_else(truncated)?;
         if next == closing {
             self.pass();
@@ -160,33 +160,35 @@ impl<'a> Cursor<'a> {
             return Ok(true);
         }
         if next != b',' {
-            return Err(Flaw::of(format!("expected ',' or '{}' after a value", char::from(closing))));
+            return Err(DecodeError::of(format!("expected ',' or '{}' after a value", char::from(closing))));
         }
         self.pass();
         match self.peek() {
-            Some(next) if next == closing => Err(Flaw::of(format!("a comma precedes '{}'", char::from(closing)))),
+            Some(next) if next == closing => {
+                Err(DecodeError::of(format!("a comma precedes '{}'", char::from(closing))))
+            }
             Some(_) => Ok(true),
             None => Err(truncated()),
         }
     }
 
     /// Whether another element follows; passes over the end of the array if none does.
-    pub(super) fn has_element(&mut self) -> Result<bool, Flaw> {
+    pub(super) fn has_element(&mut self) -> Result<bool, DecodeError> {
         self.next_item(b'[', b']')
     }
 
     /// Moves to the opening quote of the next member's name and returns true, or passes over the end of the object.
     #[inline(always)]
-    fn has_member(&mut self) -> Result<bool, Flaw> {
+    fn has_member(&mut self) -> Result<bool, DecodeError> {
         let has_member = self.next_item(b'{', b'}')?;
         if has_member && self.peek() != Some(b'"') {
-            return Err(Flaw::of("expected a field name in double quotes"));
+            return Err(DecodeError::of("expected a field name in double quotes"));
         }
         Ok(has_member)
     }
 
     /// The name of the next member; `None` after the last one, in which case the end of the object is skipped.
-    pub(super) fn name<'s>(&mut self, unescaped: &'s mut String) -> Result<Option<&'s str>, Flaw>
+    pub(super) fn name<'s>(&mut self, unescaped: &'s mut String) -> Result<Option<&'s str>, DecodeError>
     where
         'a: 's,
     {
@@ -199,9 +201,9 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline(always)]
-    fn pass_colon(&mut self) -> Result<(), Flaw> {
+    fn pass_colon(&mut self) -> Result<(), DecodeError> {
         if self.peek() != Some(b':') {
-            return Err(Flaw::of("expected ':' after a field name"));
+            return Err(DecodeError::of("expected ':' after a field name"));
         }
         self.pass();
         Ok(())
@@ -209,7 +211,7 @@ impl<'a> Cursor<'a> {
 
     /// The text in the quotes that come next.
     #[inline(always)]
-    pub(super) fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, Flaw>
+    pub(super) fn string<'s>(&mut self, unescaped: &'s mut String) -> Result<&'s str, DecodeError>
     where
         'a: 's,
     {
@@ -227,7 +229,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Appends the rest of a text, from behind a backslash on.
-    fn unescape(&mut self, unescaped: &mut String) -> Result<(), Flaw> {
+    fn unescape(&mut self, unescaped: &mut String) -> Result<(), DecodeError> {
         let text = self.text;
         unescaped.push(self.escape()?);
         loop {
@@ -244,13 +246,15 @@ impl<'a> Cursor<'a> {
 
     /// Where the next quote or backslash is.
     #[inline(always)]
-    fn special(text: &str, start: usize) -> Result<usize, Flaw> {
-        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(|| Flaw::of("a text has no closing quote"))
+    fn special(text: &str, start: usize) -> Result<usize, DecodeError> {
+        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(|| DecodeError::of("a text has no closing quote"))
     }
 
     /// Reads the character that is written after a backslash.
-    fn escape(&mut self) -> Result<char, Flaw> {
-        let Some(byte) = self.text.as_bytes().get(self.at) else { return Err(Flaw::of("a text has no closing quote")) };
+    fn escape(&mut self) -> Result<char, DecodeError> {
+        let Some(byte) = self.text.as_bytes().get(self.at) else {
+            return Err(DecodeError::of("a text has no closing quote"));
+        };
         self.at += 1;
         Ok(match byte {
             b'"' | b'\\' | b'/' => char::from(*byte),
@@ -260,13 +264,13 @@ impl<'a> Cursor<'a> {
             b'r' => '\r',
             b't' => '\t',
             b'u' => self.code()?,
-            _ => return Err(Flaw::of("a text has a backslash before a character that needs none")),
+            _ => return Err(DecodeError::of("a text has a backslash before a character that needs none")),
         })
     }
 
     /// The character of a code, or of two that are a surrogate pair. Half a pair stands for no character.
-    fn code(&mut self) -> Result<char, Flaw> {
-        let high = self.unit().ok_or_else(|| Flaw::of("a text has \\u without four hexadecimal digits"))?;
+    fn code(&mut self) -> Result<char, DecodeError> {
+        let high = self.unit().ok_or_else(|| DecodeError::of("a text has \\u without four hexadecimal digits"))?;
         if (0xd800..0xdc00).contains(&high) && self.text.as_bytes()[self.at..].starts_with(b"\\u") {
             let behind = Self { at: self.at + 2, ..*self };
             let mut second = behind;
@@ -286,7 +290,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// The number, truth value or null that comes next, as it is written.
-    pub(super) fn word(&mut self) -> Result<&'a str, Flaw> {
+    pub(super) fn word(&mut self) -> Result<&'a str, DecodeError> {
         let rest = &self.text.as_bytes()[self.at..];
         if let [b'n', b'u', b'l', b'l', b',' | b'}', ..] = rest {
             self.at += 4;
@@ -302,12 +306,12 @@ impl<'a> Cursor<'a> {
             return Ok(word);
         }
         let shown = if length == 0 { self.text[self.at..].chars().take(1).collect() } else { word.to_owned() };
-        Err(Flaw::of(format!("'{shown}' is no JSON value")))
+        Err(DecodeError::of(format!("'{shown}' is no JSON value")))
     }
 
     /// Passes over the value that comes next, and gives its text.
     #[inline(always)]
-    pub(super) fn skip(&mut self) -> Result<&'a str, Flaw> {
+    pub(super) fn skip(&mut self) -> Result<&'a str, DecodeError> {
         self.peek();
         let start = *self;
         self.pass_value().map(|()| self.since(start))
@@ -315,7 +319,7 @@ impl<'a> Cursor<'a> {
 
     /// The same without its text.
     #[inline(always)]
-    pub(super) fn pass_value(&mut self) -> Result<(), Flaw> {
+    pub(super) fn pass_value(&mut self) -> Result<(), DecodeError> {
         match self.peek() {
             Some(b'"') => self.pass_string(),
             Some(b'{' | b'[') => self.pass_nested(),
@@ -325,14 +329,14 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline(always)]
-    fn pass_word(&mut self) -> Result<(), Flaw> {
+    fn pass_word(&mut self) -> Result<(), DecodeError> {
         let Some((_, behind)) = self.small_integer() else { return self.word().map(drop) };
         self.go_to(behind);
         Ok(())
     }
 
     /// Passes over the object or array that comes next, without recursion.
-    fn pass_nested(&mut self) -> Result<(), Flaw> {
+    fn pass_nested(&mut self) -> Result<(), DecodeError> {
         // One bit per open bracket, set for an object.
         let mut objects = [0_u64; DEPTH_MAX / 64];
         let mut depth = 0_usize;
@@ -340,7 +344,7 @@ impl<'a> Cursor<'a> {
             match self.peek().ok_or_else(truncated)? {
                 b'"' => self.pass_string()?,
                 b'{' | b'[' if depth == DEPTH_MAX => {
-                    return Err(Flaw::of(format!("nested deeper than {DEPTH_MAX} levels")));
+                    return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels")));
                 }
                 bracket @ (b'{' | b'[') => {
                     let bit = 1 << (depth % 64);
@@ -369,9 +373,9 @@ impl<'a> Cursor<'a> {
     }
 
     /// The values of some members of the object that comes next, as they are written; null is none.
-    pub(super) fn members<const N: usize>(&mut self, names: [&str; N]) -> Result<[Option<&'a str>; N], Flaw> {
+    pub(super) fn members<const N: usize>(&mut self, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
         if self.peek() != Some(b'{') {
-            return Err(Flaw::of("not a JSON object"));
+            return Err(DecodeError::of("not a JSON object"));
         }
         self.pass();
         let (mut values, mut unescaped) = ([None; N], String::new());
@@ -386,7 +390,7 @@ impl<'a> Cursor<'a> {
     }
 
     #[inline(always)]
-    fn pass_string(&mut self) -> Result<(), Flaw> {
+    fn pass_string(&mut self) -> Result<(), DecodeError> {
         self.pass();
         loop {
             let end = Self::special(self.text, self.at)?;
@@ -400,8 +404,8 @@ impl<'a> Cursor<'a> {
 }
 
 #[cold]
-fn truncated() -> Flaw {
-    Flaw::of("the record ends within a value")
+fn truncated() -> DecodeError {
+    DecodeError::of("the record ends within a value")
 }
 
 /// Whether the number at the start of `text` has a zero before another digit of its integer part.

@@ -6,7 +6,7 @@ use arrow::array::ArrayRef;
 use arrow_schema::{ArrowError, Fields};
 
 use super::json_text::{Cursor, Expected};
-use super::{Column, Flaw};
+use super::{Column, DecodeError};
 
 /// With more columns, names are looked up in a table.
 const SEARCHED_MAX: usize = 16;
@@ -80,7 +80,7 @@ impl Columns {
         before: usize,
         cursor: &mut Cursor<'_>,
         unescaped: &mut String,
-    ) -> Result<Option<Member>, Flaw> {
+    ) -> Result<Option<Member>, DecodeError> {
         if let Some((written, member)) = self.members.get(before)
             && cursor.pass_text(written)
         {
@@ -101,7 +101,7 @@ impl Columns {
         start: Cursor<'a>,
         cursor: &mut Cursor<'a>,
         unescaped: &mut String,
-    ) -> Result<Option<Member>, Flaw> {
+    ) -> Result<Option<Member>, DecodeError> {
         let Some(name) = cursor.name(unescaped)? else { return Ok(None) };
         let member = self.place(name).map_or(Member::Unknown, Member::Column);
         let written = cursor.since(start);

@@ -208,7 +208,7 @@ impl Records {
 
 /// What is wrong with a record. It is boxed, so that the result of reading a value fits into registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Flaw(Box<Findings>);
+pub(crate) struct DecodeError(Box<Findings>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Findings {
@@ -223,7 +223,7 @@ struct Findings {
     is_of_table: bool,
 }
 
-impl Flaw {
+impl DecodeError {
     #[cold]
     fn of(reason: impl Into<String>) -> Self {
         Self(Box::new(Findings { reason: reason.into(), ..Findings::default() }))
@@ -259,7 +259,7 @@ impl Flaw {
     }
 }
 
-impl std::fmt::Display for Flaw {
+impl std::fmt::Display for DecodeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         if !self.0.column.is_empty() {
             write!(f, "column {}: ", self.0.column)?;

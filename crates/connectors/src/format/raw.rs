@@ -9,7 +9,7 @@ use weir_types::{Code, Error, Result};
 
 use super::columns::Values;
 use super::rows::{Decoder, Read, Rows};
-use super::{Encode, Flaw, Records, check_types};
+use super::{DecodeError, Encode, Records, check_types};
 
 /// How texts and numbers are written.
 #[derive(Clone, Copy, Debug)]
@@ -171,9 +171,9 @@ struct Raw {
 }
 
 impl Read for Raw {
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let Some(delimiter) = &self.delimiter else { return self.bytes.read(record, rows) };
-        let text = self.bytes.charset.decode(record).ok_or_else(|| Flaw::of("the text is not in UTF-8"))?;
+        let text = self.bytes.charset.decode(record).ok_or_else(|| DecodeError::of("the text is not in UTF-8"))?;
         // The last one may have it behind, too.
         let text = text.strip_suffix(delimiter.as_str()).unwrap_or(&text);
         text.split(delimiter.as_str()).try_for_each(|part| {
@@ -184,8 +184,8 @@ impl Read for Raw {
 }
 
 impl Bytes {
-    fn read(self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
-        let Some(column) = rows.columns.all.first_mut() else { return Err(Flaw::of("there is no column")) };
+    fn read(self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+        let Some(column) = rows.columns.all.first_mut() else { return Err(DecodeError::of("there is no column")) };
         let fits = match (&column.values, column.data_type()) {
             (Values::Texts(..), _) => self.charset.decode(record).is_some_and(|text| column.push_text(&text)),
             (Values::Bytes(..), _) => column.push_bytes(record),

@@ -10,8 +10,8 @@ use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::columns::Written;
-use super::{Column, Columns, Flaw};
+use super::columns::ValueEncoding;
+use super::{Column, Columns, DecodeError};
 
 /// Values of the rows of one record: an array of objects that say nothing must not fill the memory.
 const RECORD_VALUES_MAX: usize = 16 << 20;
@@ -33,10 +33,10 @@ pub(crate) trait Read: Send {
     ///
     /// # Errors
     /// If it is malformed. What was appended until then is taken back.
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw>;
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError>;
 
     /// The same for one that is known to be UTF-8.
-    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         self.read(record.as_bytes(), rows)
     }
 }
@@ -78,10 +78,10 @@ impl Rows {
     /// # Errors
     /// If the record has too many.
     #[inline]
-    pub(super) fn end(&mut self, op: RowOp) -> Result<(), Flaw> {
+    pub(super) fn end(&mut self, op: RowOp) -> Result<(), DecodeError> {
         self.ops.push(op as u8);
         if (self.len() - self.begun) * self.columns.all.len().max(1) > RECORD_VALUES_MAX {
-            return Err(Flaw::of("the record has too many rows"));
+            return Err(DecodeError::of("the record has too many rows"));
         }
         Ok(())
     }
@@ -133,7 +133,7 @@ impl Misfits {
     ///
     /// # Errors
     /// What is wrong with it, where that counts.
-    pub(super) fn settle(&mut self, column: &mut Column, value: &str) -> Result<(), Flaw> {
+    pub(super) fn handle(&mut self, column: &mut Column, value: &str) -> Result<(), DecodeError> {
         if let Some(dialect) = &self.dialect {
             if dialect.placeholder.as_deref() == Some(value) {
                 self.found_placeholder = true;
@@ -283,7 +283,7 @@ impl Decoder {
     }
 
     /// Says how values are written.
-    pub(super) fn expect(&mut self, written: Written) {
+    pub(super) fn expect(&mut self, written: ValueEncoding) {
         self.rows.columns.all.iter_mut().for_each(|column| column.expect(written));
     }
 
@@ -338,7 +338,7 @@ impl Decoder {
         &mut self,
         records: impl Iterator<Item = R>,
         place: impl Fn(usize) -> String,
-        read: impl Fn(&mut dyn Read, R, &mut Rows) -> Result<(), Flaw>,
+        read: impl Fn(&mut dyn Read, R, &mut Rows) -> Result<(), DecodeError>,
     ) -> Result<()> {
         for (index, record) in records.enumerate() {
             let before = self.rows.len();
@@ -405,7 +405,7 @@ impl Decoder {
             .collect())
     }
 
-    fn malformed(&self, flaw: &Flaw, record: &[u8], place: &str) -> Error {
+    fn malformed(&self, flaw: &DecodeError, record: &[u8], place: &str) -> Error {
         let hint = flaw.0.hint.clone().unwrap_or_else(|| match &self.ignore_option {
             Some(option) if !flaw.0.is_of_table => format!(
                 "Correct the table's columns, or set '{option}' = 'true' to read such values as NULL, and to count and skip what \

@@ -124,7 +124,7 @@ impl Rows {
             (Some(live), None) => Some(live.to_vec()),
             (Some(live), Some(records)) => Some(records.iter().map(|index| live[*index as usize]).collect()),
         };
-        let mut rows = self.living(items, from.as_deref(), &decoded.rows).await?;
+        let mut rows = self.upserts(items, from.as_deref(), &decoded.rows).await?;
         if self.has_deletes && live.is_some() {
             let dead: Vec<u32> = all.filter(|index| !is_live(index)).collect();
             let deletes = self.deleted(items, &dead).await?;
@@ -158,7 +158,7 @@ impl Rows {
     }
 
     /// Rows with these values, of the records in `from` or of one each.
-    async fn living(&mut self, items: &[Item<'_>], from: Option<&[u32]>, values: &RecordBatch) -> Result<RecordBatch> {
+    async fn upserts(&mut self, items: &[Item<'_>], from: Option<&[u32]>, values: &RecordBatch) -> Result<RecordBatch> {
         if self.columns.iter().all(|column| column.in_value.is_some()) {
             return Ok(values.clone());
         }
@@ -231,12 +231,12 @@ fn unfit(error: &ArrowError) -> Error {
 type Ordered<'a> = (&'a RecordBatch, Vec<u32>);
 
 /// Rows in the order of their records.
-fn merged((living, alive): Ordered<'_>, (deletes, dead): Ordered<'_>) -> Result<(RecordBatch, Option<Vec<u32>>)> {
+fn merged((upserts, alive): Ordered<'_>, (deletes, dead): Ordered<'_>) -> Result<(RecordBatch, Option<Vec<u32>>)> {
     let mut order: Vec<(u32, (usize, usize))> = Vec::with_capacity(alive.len() + dead.len());
     order.extend(alive.into_iter().enumerate().map(|(row, record)| (record, (0, row))));
     order.extend(dead.into_iter().enumerate().map(|(row, record)| (record, (1, row))));
     order.sort_by_key(|(record, _)| *record);
     let places: Vec<(usize, usize)> = order.iter().map(|(_, place)| *place).collect();
-    let rows = interleave_record_batch(&[living, deletes], &places).map_err(|error| unfit(&error))?;
+    let rows = interleave_record_batch(&[upserts, deletes], &places).map_err(|error| unfit(&error))?;
     Ok((rows, Some(order.into_iter().map(|(record, _)| record).collect())))
 }

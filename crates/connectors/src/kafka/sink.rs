@@ -31,14 +31,14 @@ use weir_types::{Code, Error, Result};
 use super::newest::Newest;
 use super::pause;
 use super::transactions::Transactions;
-use crate::changes::{Upserts, Written};
+use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::{self, Encode, Records, json_lines};
 use crate::writer::{Output, Writer};
 
 /// Writes rows to topics.
 pub(super) struct KafkaSink {
     table: String,
-    written: Written,
+    written: ChangeEncoding,
     /// Columns of values.
     values: Vec<usize>,
     encoder: Box<dyn Encode>,
@@ -76,7 +76,7 @@ struct Piece {
 impl KafkaSink {
     pub(super) fn new(context: &SinkContext) -> Result<Self> {
         let (spec, connector) = (&context.spec, &context.spec.connector);
-        let written = Written::of(connector);
+        let written = ChangeEncoding::of(connector);
         let metadata = |key: &str| spec.metadata.iter().find(|(_, of)| *of == key).map(|(column, _)| *column);
         let keys = key_places(context)?;
         let is_value = |column: &usize| {
@@ -124,7 +124,7 @@ impl KafkaSink {
     fn piece(&mut self, batch: &Batch) -> Result<Piece> {
         let keys = self.keys.as_mut().map(|keys| keys.of(&batch.rows)).transpose()?;
         let (batch, keys, deletes) = match keys {
-            Some(keys) if self.written == Written::Upserts => {
+            Some(keys) if self.written == ChangeEncoding::Upserts => {
                 let Upserts { batch, keys, deletes } = Upserts::new(batch, keys)?;
                 (batch, Some(keys), deletes)
             }

@@ -31,7 +31,7 @@ use weir_types::{Code, Error, Result};
 
 use super::transactions::Transactions;
 use super::{arrow_schema, check_format, places, stored};
-use crate::changes::{Upserts, Written};
+use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::layout::Layout;
 use crate::format::{self, Encode, Records, json_lines};
 use crate::writer::{Output, Writer};
@@ -39,7 +39,7 @@ use crate::writer::{Output, Writer};
 /// Writes rows to a stream.
 pub(super) struct StreamSink {
     table: String,
-    written: Written,
+    written: ChangeEncoding,
     /// Columns of the record itself.
     values: Vec<usize>,
     /// Columns that make the key; none: records without keys.
@@ -70,7 +70,7 @@ impl StreamSink {
         let spec = &context.spec;
         let format = stored(&spec.connector);
         let stream = stream(&spec.connector)?;
-        let written = Written::of(&spec.connector);
+        let written = ChangeEncoding::of(&spec.connector);
         let (mut time, mut key_column) = (None, None);
         for (index, key) in &spec.metadata {
             match key.as_str() {
@@ -94,7 +94,7 @@ impl StreamSink {
                 names.split(';').map(|name| key_field(&context.schema, name)).collect::<Result<_>>()?
             }
             // Changes of one row stay in order.
-            (None, None) if written != Written::Rows => spec.primary_key.clone(),
+            (None, None) if written != ChangeEncoding::Rows => spec.primary_key.clone(),
             (None, column) => column.into_iter().collect(),
         };
         let partitions = u32::try_from(spec.connector.integer("sink.partitions", 1)?);
@@ -147,7 +147,7 @@ impl Sink for StreamSink {
             keys => Some(json_lines::keys(&batch.rows.project(keys).map_err(failed)?)?),
         };
         let (batch, keys, deletes) = match keys {
-            Some(keys) if self.written == Written::Upserts => {
+            Some(keys) if self.written == ChangeEncoding::Upserts => {
                 let Upserts { batch, keys, deletes } = Upserts::new(batch, keys)?;
                 (batch, Some(keys), deletes)
             }

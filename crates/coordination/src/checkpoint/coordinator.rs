@@ -94,7 +94,7 @@ impl Coordinator {
                 out.push(Action::Settle(reservation.snapshot.clone()));
                 self.in_flight = Some(InFlight::found(reservation, Phase::Settling { retry_at: None }));
             }
-            Event::Settled(snapshot, found) => self.settled(now, &snapshot, found, &mut out),
+            Event::Settled(snapshot, found) => self.on_manifest_checked(now, &snapshot, found, &mut out),
             Event::Importing(reservation) => self.in_flight = Some(InFlight::new(reservation)),
             Event::Copied(snapshot, result) => self.copied(&snapshot, result, &mut out),
             Event::Started(attempt) => self.started(now, attempt),
@@ -434,7 +434,7 @@ impl Coordinator {
         }
     }
 
-    fn settled(
+    fn on_manifest_checked(
         &mut self,
         now: Millis,
         snapshot: &SnapshotId,

@@ -195,7 +195,7 @@ impl Grants {
 
     /// Everybody has written, `written` bytes together: of what is charged, the manifest takes `manifest`. Says what has to be
     /// charged first, if that is more.
-    pub(super) fn settle_manifest(
+    pub(super) fn charge_manifest(
         &mut self,
         snapshot: &SnapshotId,
         written: u64,

@@ -13,7 +13,7 @@
 //! - [`discovery`] finds new splits.
 //! - [`policies`] and [`idleness`] decide when snapshots and deletions are due.
 //! - [`rescales`] and [`verifications`] handle those user requests.
-//! - [`chores`] retries operations until they succeed.
+//! - [`retry_queue`] retries operations until they succeed.
 //!
 //! Invariants:
 //!
@@ -25,7 +25,6 @@
 //! - No decision depends on log messages or metrics.
 
 mod attempts;
-mod chores;
 mod counters;
 mod discovery;
 mod event;
@@ -41,6 +40,7 @@ mod policies;
 mod removals;
 mod rescales;
 mod restores;
+mod retry_queue;
 mod sessions;
 mod snapshots;
 mod sweeps;
@@ -67,7 +67,6 @@ pub use crate::restore::Prepared;
 use crate::scheduler::{self, Scheduler};
 use crate::watched::Watched;
 
-use chores::{Chore, Chores};
 use counters::Counters;
 pub use counters::JobCounters;
 pub use event::{Amount, Draft, Effect, Event, RestoreId, SessionId, Then, Unprepared};
@@ -77,6 +76,7 @@ use jobs::LiveJob;
 use policies::Policies;
 use removals::Evictions;
 pub use rescales::{Rescale, Rescaling, checkpoint_of};
+use retry_queue::{RetryQueue, RetryTask};
 use sessions::Sessions;
 use sweeps::Sweeps;
 pub use turn::Now;
@@ -154,7 +154,7 @@ pub struct Core {
     /// Completed snapshots whose pins are being moved; until that is done they are not removed.
     keeping: BTreeSet<SnapshotId>,
     evictions: Evictions,
-    chores: Chores,
+    retry_queue: RetryQueue,
     /// For each job whose output is not settled, the error of the last try.
     output_errors: BTreeMap<JobId, Error>,
     policies: Policies,
@@ -180,7 +180,7 @@ impl Core {
             sweeps: Sweeps::default(),
             keeping: BTreeSet::new(),
             evictions: Evictions::default(),
-            chores: Chores::default(),
+            retry_queue: RetryQueue::default(),
             output_errors: BTreeMap::new(),
             policies: Policies::default(),
             verifications: Verifications::default(),
@@ -325,12 +325,12 @@ impl Core {
                 self.look_for_splits(turn, &job);
             }
         }
-        for chore in self.chores.due(now) {
-            match chore {
-                Chore::Output(job) => self.commit_output(turn, &job),
-                Chore::Release(job) => self.release_files(turn, &job),
-                Chore::Removal(snapshot) => self.remove_snapshot(turn, &snapshot),
-                Chore::Sweep(snapshot) => self.sweep(turn, &snapshot),
+        for task in self.retry_queue.due(now) {
+            match task {
+                RetryTask::Output(job) => self.commit_output(turn, &job),
+                RetryTask::Release(job) => self.release_files(turn, &job),
+                RetryTask::Removal(snapshot) => self.remove_snapshot(turn, &snapshot),
+                RetryTask::Sweep(snapshot) => self.sweep(turn, &snapshot),
             }
         }
     }
@@ -340,7 +340,7 @@ impl Core {
         let due = [
             self.sessions.next_deadline(),
             self.scheduler.next_deadline(),
-            self.chores.next_deadline(),
+            self.retry_queue.next_deadline(),
             self.deadlines.next(),
         ];
         due.into_iter().flatten().fold(self.heartbeat_at, Millis::min)
@@ -374,6 +374,6 @@ impl Core {
     /// What is left to be removed, committed or tried again, for people.
     pub fn unfinished(&self) -> Vec<String> {
         let keeping = self.keeping.iter().map(|snapshot| format!("Keeping({snapshot})"));
-        self.chores.names().chain(keeping).collect()
+        self.retry_queue.names().chain(keeping).collect()
     }
 }

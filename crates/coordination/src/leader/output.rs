@@ -15,8 +15,8 @@ use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Error, Result};
 
 use super::attempts::log_change;
-use super::chores::Chore;
 use super::event::{Effect, Then};
+use super::retry_queue::RetryTask;
 use super::turn::Turn;
 use super::{Core, lost_output};
 use crate::checkpoint::SubtaskKey;
@@ -59,20 +59,20 @@ impl Core {
 
     /// Starts to carry out the pending settlement of a job, unless a try is in flight.
     pub(super) fn commit_output(&mut self, turn: &mut Turn<'_>, job: &JobId) {
-        let chore = Chore::Output(job.clone());
-        if self.chores.is_under_way(&chore) {
+        let task = RetryTask::Output(job.clone());
+        if self.retry_queue.is_under_way(&task) {
             return;
         }
         let decided = turn.job(job).and_then(|record| Some((record, record.output.pending.clone()?)));
         if let Some(live) = self.jobs.get_mut(job) {
             live.coordinator.set_awaits_commit(decided.is_some());
         }
-        let Some((record, settlement)) = decided else { return self.chores.end(&chore) };
+        let Some((record, settlement)) = decided else { return self.retry_queue.end(&task) };
         if record.state == JobState::Failing && self.scheduler.state(job).is_some() {
             // A subtask that still runs could open another transaction after the abort.
-            return self.chores.put_off(chore, turn.now.clock.plus(SUBTASKS_POLL_MS));
+            return self.retry_queue.put_off(task, turn.now.clock.plus(SUBTASKS_POLL_MS));
         }
-        self.chores.begin(chore);
+        self.retry_queue.begin(task);
         turn.reach("output.due");
         turn.act(Effect::SettleOutput(Box::new(record.clone()), settlement));
     }
@@ -94,7 +94,7 @@ impl Core {
                 record_loss(turn, &job, Some(settlement), error, Then::OutputCommitted(job.clone()));
             }
             Err(error) => {
-                if self.chores.failed(turn.now.clock, Chore::Output(job.clone())) {
+                if self.retry_queue.failed(turn.now.clock, RetryTask::Output(job.clone())) {
                     let hint = error.hint.as_deref().unwrap_or_default();
                     tracing::warn!(%job, code = %error.code, %error, hint, "output could not be committed yet, trying again");
                 }
@@ -107,7 +107,7 @@ impl Core {
     /// The log has recorded the result of a settlement. A newer settlement may be pending by now.
     pub(super) fn on_output_committed(&mut self, turn: &mut Turn<'_>, job: &JobId, reply: Reply) {
         turn.reach("output.committed");
-        self.chores.end(&Chore::Output(job.clone()));
+        self.retry_queue.end(&RetryTask::Output(job.clone()));
         self.output_errors.remove(job);
         self.on_output_changed(turn, job, reply);
         self.commit_output(turn, job);

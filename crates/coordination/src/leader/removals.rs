@@ -11,8 +11,8 @@ use weir_types::ids::{JobId, SnapshotId};
 use weir_types::snapshot::SnapshotState;
 
 use super::Core;
-use super::chores::Chore;
 use super::event::{Effect, Then};
+use super::retry_queue::RetryTask;
 use super::turn::Turn;
 use crate::checkpoint;
 use crate::metadata::{Applied, Command, Reply};
@@ -78,14 +78,14 @@ impl Core {
         if self.keeping.contains(snapshot) || self.sweeps.contains(snapshot) {
             return;
         }
-        let chore = Chore::Removal(snapshot.clone());
+        let task = RetryTask::Removal(snapshot.clone());
         let Some(entry) = turn.entry(snapshot).filter(|entry| entry.state == SnapshotState::Deleting) else {
-            return self.chores.end(&chore);
+            return self.retry_queue.end(&task);
         };
-        if !self.chores.has_failed(&chore) && !self.chores.is_under_way(&chore) {
+        if !self.retry_queue.has_failed(&task) && !self.retry_queue.is_under_way(&task) {
             tracing::info!(%snapshot, directory = entry.directory, "removing");
         }
-        if self.chores.begin(chore) {
+        if self.retry_queue.begin(task) {
             turn.act(Effect::Remove(Box::new(entry.clone()), turn.record(&entry.job)));
         }
     }
@@ -98,7 +98,7 @@ impl Core {
                 turn.commit(Command::Deleted { snapshot }, deleted);
             }
             Err(error) => {
-                if self.chores.failed(turn.now.clock, Chore::Removal(snapshot.clone())) {
+                if self.retry_queue.failed(turn.now.clock, RetryTask::Removal(snapshot.clone())) {
                     tracing::warn!(%snapshot, code = %error.code, %error, "could not remove a snapshot yet");
                 }
                 // It can never be used again, and is tried again until it is gone: that is all that can be said now.
@@ -110,7 +110,7 @@ impl Core {
     pub(super) fn on_deleted(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId, reply: Reply) {
         turn.reach("delete.entry");
         tracing::info!(%snapshot, "snapshot removed");
-        self.chores.end(&Chore::Removal(snapshot.clone()));
+        self.retry_queue.end(&RetryTask::Removal(snapshot.clone()));
         self.removal_tried(turn, snapshot);
         if let Some(job) = reply.ok().and_then(|applied| applied.job) {
             // With it goes what was kept for whoever would have gone on from it.
@@ -129,16 +129,16 @@ impl Core {
 
     /// Deletes the shared files of a job that nothing refers to any more.
     pub(super) fn release_files(&mut self, turn: &mut Turn<'_>, job: &JobId) {
-        let chore = Chore::Release(job.clone());
-        if self.chores.is_under_way(&chore) {
+        let task = RetryTask::Release(job.clone());
+        if self.retry_queue.is_under_way(&task) {
             // What comes meanwhile is next.
             return;
         }
         let names = turn.state.shared.unreferenced(job);
         if names.is_empty() {
-            return self.chores.end(&chore);
+            return self.retry_queue.end(&task);
         }
-        self.chores.begin(chore);
+        self.retry_queue.begin(task);
         turn.act(Effect::DeleteShared(job.clone(), names));
     }
 
@@ -157,7 +157,7 @@ impl Core {
                 turn.commit(Command::Released { job, names }, then);
             }
             Err(error) => {
-                if self.chores.failed(turn.now.clock, Chore::Release(job.clone())) {
+                if self.retry_queue.failed(turn.now.clock, RetryTask::Release(job.clone())) {
                     tracing::warn!(%job, code = %error.code, %error, "could not delete shared files yet");
                 }
             }
@@ -168,7 +168,7 @@ impl Core {
         if let Err(error) = reply {
             tracing::warn!(%job, code = %error.code, %error, "deleted files are still charged");
         }
-        self.chores.end(&Chore::Release(job.clone()));
+        self.retry_queue.end(&RetryTask::Release(job.clone()));
         self.release_files(turn, job);
     }
 }

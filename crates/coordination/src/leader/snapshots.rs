@@ -202,7 +202,7 @@ impl Core {
     pub(super) fn on_drafted(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, draft: Result<Draft>) {
         let charge = match draft {
             Ok(_) if !self.is_publishing(job, &snapshot) => Err(too_late()),
-            Ok(Draft { written, bytes }) => Ok(self.grants.settle_manifest(&snapshot, written, bytes)),
+            Ok(Draft { written, bytes }) => Ok(self.grants.charge_manifest(&snapshot, written, bytes)),
             Err(error) => Err(error),
         };
         match charge {

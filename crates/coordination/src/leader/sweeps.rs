@@ -11,8 +11,8 @@ use weir_types::ids::{Attempt, JobId, SnapshotId, TaskManagerId};
 use weir_types::{Error, Result};
 
 use super::Core;
-use super::chores::Chore;
 use super::event::{Effect, Then};
+use super::retry_queue::RetryTask;
 use super::sessions::Sessions;
 use super::turn::Turn;
 use crate::metadata::{Command, SnapshotEntry, State};
@@ -84,7 +84,7 @@ impl Core {
         let writers = placed_on(turn.state, &entry.job, entry.attempt);
         self.sweeps.0.insert(snapshot.clone(), Sweep { entry: entry.clone(), outcome, writers });
         let until = turn.now.clock.plus(self.config.writers_timeout_ms);
-        self.chores.put_off(Chore::Sweep(snapshot.clone()), until);
+        self.retry_queue.put_off(RetryTask::Sweep(snapshot.clone()), until);
         self.sweep_if_stopped(turn, &snapshot);
     }
 
@@ -97,7 +97,7 @@ impl Core {
     /// Sweeps a snapshot, whoever has not confirmed.
     pub(super) fn sweep(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
         let Some(sweep) = self.sweeps.0.get_mut(snapshot) else { return };
-        if !self.chores.begin(Chore::Sweep(snapshot.clone())) {
+        if !self.retry_queue.begin(RetryTask::Sweep(snapshot.clone())) {
             return;
         }
         let unconfirmed = std::mem::take(&mut sweep.writers);
@@ -108,18 +108,18 @@ impl Core {
     }
 
     pub(super) fn on_swept(&mut self, turn: &mut Turn<'_>, snapshot: SnapshotId, result: Result<()>) {
-        let chore = Chore::Sweep(snapshot.clone());
+        let task = RetryTask::Sweep(snapshot.clone());
         match result {
             Ok(()) => {
                 tracing::info!(%snapshot, step = "swept", "swept");
-                self.chores.end(&chore);
+                self.retry_queue.end(&task);
                 self.sweeps.0.remove(&snapshot);
                 turn.commit(Command::Swept { snapshot: snapshot.clone() }, Then::Nothing);
                 // Somebody may have deleted the entry meanwhile.
                 self.remove_snapshot(turn, &snapshot);
             }
             Err(error) => {
-                if self.chores.failed(turn.now.clock, chore) {
+                if self.retry_queue.failed(turn.now.clock, task) {
                     tracing::warn!(%snapshot, code = %error.code, %error, "could not sweep a failed snapshot yet");
                 }
                 self.removal_tried(turn, &snapshot);

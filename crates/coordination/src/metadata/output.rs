@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use weir_types::ids::{Attempt, BarrierId, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobChange;
-use weir_types::output::{CommitMark, CommittedSink, Place, Settlement, Writers};
+use weir_types::output::{CommitMark, CommittedSink, OutputTarget, Settlement, Writers};
 use weir_types::snapshot::SnapshotState;
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Error, Result};
@@ -83,7 +83,7 @@ impl State {
     /// Whether nobody goes on where a job's output has ended: neither the job nor another one with the same sinks runs, or has a
     /// snapshot left.
     pub fn is_output_abandoned(&self, job: &JobRecord) -> bool {
-        let sinks = |job: &JobRecord| -> BTreeSet<(OperatorUid, Place)> {
+        let sinks = |job: &JobRecord| -> BTreeSet<(OperatorUid, OutputTarget)> {
             job.committed_sinks().into_iter().map(|sink| (sink.uid, sink.place)).collect()
         };
         let own = sinks(job);
@@ -98,7 +98,7 @@ impl State {
     /// it, or by another job that has gone on from the snapshot.
     pub(super) fn check_repeats(&self, new: &NewJob) -> Result<()> {
         let Some(restore) = new.restore.as_ref().filter(|_| !new.allow_duplicates) else { return Ok(()) };
-        let places: Vec<Place> = CommittedSink::of(&new.graph).into_iter().map(|sink| sink.place).collect();
+        let places: Vec<OutputTarget> = CommittedSink::of(&new.graph).into_iter().map(|sink| sink.place).collect();
         self.check_repeated(restore, &places)
     }
 
@@ -106,7 +106,7 @@ impl State {
     ///
     /// # Errors
     /// `DUPLICATE_OUTPUT`, naming the place and who has written it.
-    pub fn check_repeated(&self, restore: &RestoreRecord, places: &[Place]) -> Result<()> {
+    pub fn check_repeated(&self, restore: &RestoreRecord, places: &[OutputTarget]) -> Result<()> {
         let taken = self.taken(restore);
         let is_same = |theirs: &RestoreRecord| {
             let same = |taken: &Taken| self.taken(theirs).is_some_and(|theirs| theirs.nonce == taken.nonce);
@@ -119,8 +119,9 @@ impl State {
             (of_it.is_some() || from_it) && job.output.committed.as_ref().is_some_and(|mark| mark.barrier > behind)
         };
         // Under older rules, a Kafka topic with another list of brokers counted as another place.
-        let is_same_place =
-            |one: &Place, other: &Place| if self.confirms_commits() { one.is_same(other) } else { one == other };
+        let is_same_place = |one: &OutputTarget, other: &OutputTarget| {
+            if self.confirms_commits() { one.is_same(other) } else { one == other }
+        };
         for job in self.jobs.values().filter(is_ahead) {
             let theirs = job.committed_sinks();
             if let Some(sink) = theirs.iter().find(|sink| places.iter().any(|place| is_same_place(place, &sink.place)))
@@ -167,5 +168,4 @@ pub(super) fn check_behind(job: &JobRecord, point: Option<(&SnapshotId, BarrierI
 const HINT: &str = "If readers can bear it, run the script from that snapshot with `weir run -s … --allow-duplicates`.";
 
 #[cfg(test)]
-#[path = "output_tests.rs"]
 pub(super) mod tests;

@@ -28,7 +28,7 @@ pub use wanted::{Asked, Into, Restoring};
 
 /// A snapshot as its manifest and the headers of its files describe it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Held {
+pub struct SnapshotContents {
     /// The catalogue's entry; none: the catalogue does not know it.
     pub entry: Option<SnapshotId>,
     /// Where its files are.
@@ -106,7 +106,7 @@ pub struct Planned {
 }
 
 /// Plans a restore.
-pub fn plan(held: &Held, wanted: Wanted<'_>, terms: Terms) -> Planned {
+pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planned {
     let Wanted { graph, tables, sources, extents, subscription } = wanted;
     let Terms { claim, allow_non_restored_state, refused: mut refusals, slots_free, quota } = terms;
     let chains = graph.chain_of_each();
@@ -166,7 +166,7 @@ fn connector<'a>(graph: &'a JobGraph, source: &OperatorUid) -> Option<&'a Connec
 
 /// What an operator starts with; none for one that has nothing to keep.
 fn operator_plan(
-    held: &Held,
+    held: &SnapshotContents,
     subtasks: u32,
     tables: &BTreeMap<OperatorUid, Vec<StateTable>>,
     operator: &Operator,
@@ -188,7 +188,7 @@ fn operator_plan(
 
 /// State and positions under uids that the job does not have. What a sink prepared is no state: it is committed or aborted
 /// by the job that wrote it.
-fn dropped(held: &Held, graph: &JobGraph) -> Vec<DroppedState> {
+fn dropped(held: &SnapshotContents, graph: &JobGraph) -> Vec<DroppedState> {
     let known = |uid: &OperatorUid| graph.operators.iter().any(|operator| operator.uid.as_ref() == Some(uid));
     let mut dropped: BTreeMap<&OperatorUid, DroppedState> = BTreeMap::new();
     let parts = held.operators.iter().filter(|part| !known(&part.uid));
@@ -213,7 +213,7 @@ fn dropped(held: &Held, graph: &JobGraph) -> Vec<DroppedState> {
     dropped.into_values().collect()
 }
 
-fn not_restored(held: &Held, dropped: &[DroppedState], operators: &[OperatorPlan]) -> Error {
+fn not_restored(held: &SnapshotContents, dropped: &[DroppedState], operators: &[OperatorPlan]) -> Error {
     let named = |uid: &OperatorUid, name: Option<&String>| match name {
         Some(name) => format!("{uid} ({name})"),
         None => uid.clone(),

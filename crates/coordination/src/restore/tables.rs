@@ -4,7 +4,7 @@ use weir_types::restore::{ColumnChange, OperatorPlan, StateColumn, StateTable, T
 use weir_types::snapshot::{OperatorSnapshot, StateFile};
 use weir_types::{Code, Error};
 
-use super::Held;
+use super::SnapshotContents;
 
 /// The tables of one operator that the snapshot has rows of, each compared with what the operator keeps.
 pub(super) fn compare(parts: &[&OperatorSnapshot], held: &[StateTable], wanted: &[StateTable]) -> Vec<TablePlan> {
@@ -65,7 +65,7 @@ fn name(column: &StateColumn, otherwise: &str) -> String {
 }
 
 /// Why an operator cannot take its state.
-pub(super) fn refusal(held: &Held, operator: &OperatorPlan) -> Option<Error> {
+pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Option<Error> {
     let mut all = Vec::new();
     for table in &operator.tables {
         for change in table.changes.iter().filter(|change| !change.is_compatible()) {

@@ -55,8 +55,8 @@ fn table(columns: &[(&str, &str, &str)]) -> Vec<StateTable> {
 const COUNTS: [(&str, &str, &str); 2] = [("key0", "k", "BIGINT"), ("agg0.count", "n", "BIGINT")];
 
 /// Two subtasks of a source on two partitions and of a window.
-fn held() -> Held {
-    Held {
+fn held() -> SnapshotContents {
+    SnapshotContents {
         entry: Some(SnapshotId::new("sp-1").unwrap()),
         directory: "/d/sp-1".to_owned(),
         snapshot: SnapshotId::new("sp-1").unwrap(),
@@ -358,7 +358,7 @@ fn positions_in_a_topic_that_is_no_longer_read_are_discarded() {
 #[test]
 fn topics_of_a_pattern_that_matched_nothing_at_the_snapshot_are_read_from_their_beginnings() {
     let graph = kafka_graph(&[("topic-pattern", "p"), ("scan.startup.mode", "latest-offset")]);
-    let held = Held { operators: vec![part("src", None, &[])], ..held() };
+    let held = SnapshotContents { operators: vec![part("src", None, &[])], ..held() };
     let mut wanted = Wanted { sources: vec![source("src", &[("p-0", 100, false)])], ..wanted(&graph) };
     wanted.sources[0].splits[0].context.epoch = Some(3);
     let planned = plan(&held, wanted, Terms::default());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use weir_types::graph::JobGraph;
 use weir_types::ids::{OperatorUid, SnapshotId, StoreId};
-use weir_types::output::{CommittedSink, Place};
+use weir_types::output::{CommittedSink, OutputTarget};
 use weir_types::quota::{QuotaLevel, or_default};
 use weir_types::restore::ClaimMode;
 use weir_types::snapshot::SourcePositions;
@@ -114,7 +114,7 @@ impl Restoring {
     pub fn judged(mut self, now: Millis, state: &State, into: Into<'_>) -> Self {
         let Into { graph, owner, namespace, claim, allow_duplicates } = into;
         let sinks = CommittedSink::of(graph).into_iter().filter(|_| !allow_duplicates);
-        let places: Vec<Place> = sinks.map(|sink| sink.place).collect();
+        let places: Vec<OutputTarget> = sinks.map(|sink| sink.place).collect();
         let levels = QuotaLevel::of(&or_default(namespace.to_owned()), &or_default(owner.to_owned()), &graph.name);
         let entry = self.record.snapshot.as_ref().and_then(|snapshot| state.snapshots.get(snapshot));
         let bytes = entry.map_or(0, |entry| entry.bytes);

@@ -464,7 +464,7 @@ impl Execution {
     /// If everything that was cancelled has ended: the slots are free, and a job that was to end has.
     fn ended(&mut self, out: &mut Vec<Action>) {
         if self.ending.is_empty() {
-            self.settle(out);
+            self.conclude_failure(out);
         }
         if !self.ending.is_empty() {
             return;

@@ -18,7 +18,7 @@ use weir_types::{Error, Result};
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Operator, Progress};
 use crate::operators::aggregate::plan::{Call, Plan, field};
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::window::groups::Groups;
 use crate::operators::window::time::{TIME_MS_MAX, Timeline, event_times};
@@ -91,8 +91,8 @@ impl LocalAggregate {
         if combined * 2 > rows.num_rows() {
             self.passing = PASSED * rows.num_rows();
         }
-        let parts = tables.iter().map(|(_, table)| Part { table, slots: Slots::Range(0, table.keys.slots()) });
-        let parts: Vec<Part<'_>> = parts.collect();
+        let parts = tables.iter().map(|(_, table)| TableSlice { table, slots: Slots::Range(0, table.keys.slots()) });
+        let parts: Vec<TableSlice<'_>> = parts.collect();
         let keys = self.plan.key_forms.iter().enumerate();
         let keys = keys.map(|(key, &form)| key_column(&parts, key, form, self.output.field(key).data_type()));
         let starts = tables.iter().flat_map(|table| std::iter::repeat_n(table.0, of(table)));

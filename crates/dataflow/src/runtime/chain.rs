@@ -589,5 +589,4 @@ impl OperatorChain {
 }
 
 #[cfg(test)]
-#[path = "chain_tests.rs"]
 mod tests;

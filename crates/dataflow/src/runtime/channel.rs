@@ -384,5 +384,4 @@ impl Drop for ChannelReceiver {
 }
 
 #[cfg(test)]
-#[path = "channel_tests.rs"]
 mod tests;

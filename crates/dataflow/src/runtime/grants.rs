@@ -271,5 +271,4 @@ impl Drop for Writer {
 }
 
 #[cfg(test)]
-#[path = "grants_tests.rs"]
 mod tests;

@@ -334,5 +334,4 @@ impl InputGate {
 }
 
 #[cfg(test)]
-#[path = "input_gate_tests.rs"]
 mod tests;

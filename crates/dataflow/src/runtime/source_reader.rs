@@ -105,7 +105,7 @@ struct Read {
 }
 
 /// What [`SourceReader::next`] found.
-pub enum Found {
+pub enum ReaderEvent {
     /// More is to be computed from the last rows.
     Rest,
     /// The source brought something.
@@ -216,35 +216,35 @@ impl SourceReader {
     ///
     /// # Errors
     /// The source's.
-    pub async fn next(&mut self) -> Result<Found> {
+    pub async fn next(&mut self) -> Result<ReaderEvent> {
         if self.read.is_some() {
-            return Ok(Found::Rest);
+            return Ok(ReaderEvent::Rest);
         }
         if self.is_exhausted {
-            return if self.waiting.is_empty() { std::future::pending().await } else { Ok(Found::Pause) };
+            return if self.waiting.is_empty() { std::future::pending().await } else { Ok(ReaderEvent::Pause) };
         }
         if self.waiting.is_empty() {
-            return self.source.next().await.map(Found::Event);
+            return self.source.next().await.map(ReaderEvent::Event);
         }
-        self.source.next().now_or_never().map_or(Ok(Found::Pause), |event| event.map(Found::Event))
+        self.source.next().now_or_never().map_or(Ok(ReaderEvent::Pause), |event| event.map(ReaderEvent::Event))
     }
 
     /// Takes what [`SourceReader::next`] found.
     ///
     /// # Errors
     /// If a row cannot be computed, or the source names a split that it was not given.
-    pub fn on_found(&mut self, found: Found, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
+    pub fn on_found(&mut self, found: ReaderEvent, now: Instant, work: &mut VecDeque<Work>) -> Result<()> {
         match found {
-            Found::Pause => self.flush(work),
-            Found::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
+            ReaderEvent::Pause => self.flush(work),
+            ReaderEvent::Event(SourceEvent::Rows { split, rows, ops, next_offset, event_time_max_ms }) => {
                 self.rows_read += rows.num_rows() as u64;
                 let batch = Batch { rows, ops };
                 self.rules.sizer.record(batch.len(), batch.bytes(), Some(self.total_load), now);
                 self.read = Some(Read { split, rest: Rest::new(batch), next_offset, event_time_max_ms });
                 self.compute(now, work)?;
             }
-            Found::Rest => self.compute(now, work)?,
-            Found::Event(SourceEvent::Backlog { split, is_empty }) => {
+            ReaderEvent::Rest => self.compute(now, work)?,
+            ReaderEvent::Event(SourceEvent::Backlog { split, is_empty }) => {
                 let is_absent = self.source.is_absent(split);
                 let split = self.split(split)?;
                 // Event time does not wait for an empty split that is new to the job, or whose log was deleted.
@@ -257,12 +257,12 @@ impl SourceReader {
                 }
                 self.advance_event_time(work);
             }
-            Found::Event(SourceEvent::SplitFinished { split }) => {
+            ReaderEvent::Event(SourceEvent::SplitFinished { split }) => {
                 self.split(split)?.position.finished = true;
                 self.advance_event_time(work);
                 self.end_if_finished(work);
             }
-            Found::Event(SourceEvent::End) => {
+            ReaderEvent::Event(SourceEvent::End) => {
                 self.is_exhausted = true;
                 for split in &mut self.splits {
                     split.position.finished = true;
@@ -439,5 +439,4 @@ impl SourceReader {
 }
 
 #[cfg(test)]
-#[path = "source_reader_tests.rs"]
 mod tests;

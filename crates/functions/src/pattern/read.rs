@@ -1,6 +1,6 @@
 //! Reading times: a whole text just as the pattern says, or the start of one as leniently as `SimpleDateFormat` does.
 
-use super::{DAYS, MONTHS, Part, Pattern, name};
+use super::{DAYS, MONTHS, Pattern, PatternElement, name};
 use crate::time::{Local, civil_from_days, days_from_civil};
 
 impl Pattern {
@@ -21,12 +21,12 @@ impl Pattern {
     }
 }
 
-impl Part {
+impl PatternElement {
     fn is_number(&self) -> bool {
         match self {
-            Part::Field('M' | 'L', count) => *count < 3,
-            Part::Field(letter, _) => !"EaXxZ".contains(*letter),
-            Part::Literal(_) | Part::Optional(_) => false,
+            PatternElement::Field('M' | 'L', count) => *count < 3,
+            PatternElement::Field(letter, _) => !"EaXxZ".contains(*letter),
+            PatternElement::Literal(_) | PatternElement::Optional(_) => false,
         }
     }
 }
@@ -52,20 +52,20 @@ impl Fields {
     }
 
     /// Reads one part after the other; gives the rest of the text.
-    fn read_all<'t>(&mut self, parts: &[Part], text: &'t str) -> Option<&'t str> {
+    fn read_all<'t>(&mut self, parts: &[PatternElement], text: &'t str) -> Option<&'t str> {
         let mut rest = text;
         for (index, part) in parts.iter().enumerate() {
             rest = match part {
-                Part::Literal(literal) => rest.strip_prefix(literal.as_str())?,
-                Part::Field(letter, count) => {
+                PatternElement::Literal(literal) => rest.strip_prefix(literal.as_str())?,
+                PatternElement::Field(letter, count) => {
                     let text = if self.lenient { rest.trim_start_matches([' ', '\t']) } else { rest };
-                    let followed = parts.get(index + 1).is_some_and(Part::is_number);
+                    let followed = parts.get(index + 1).is_some_and(PatternElement::is_number);
                     self.read(*letter, *count, followed, text)?
                 }
-                Part::Optional(parts) if self.lenient => {
+                PatternElement::Optional(parts) if self.lenient => {
                     self.read_all(parts, rest.strip_prefix('[')?)?.strip_prefix(']')?
                 }
-                Part::Optional(parts) => {
+                PatternElement::Optional(parts) => {
                     let mut with = *self;
                     match with.read_all(parts, rest) {
                         Some(rest) => {

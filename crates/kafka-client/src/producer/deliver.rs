@@ -40,7 +40,7 @@ pub(super) struct Delivered {
 
 pub(super) enum Outcome {
     /// From this offset on, which a broker does not always know any more.
-    Written(Option<i64>),
+    WriteSummary(Option<i64>),
     /// Nothing was sent, but now it is known whom to.
     LeaderFound,
     Refused(Error, Option<ResponseError>),
@@ -109,11 +109,11 @@ async fn write(
         connection.call(&request, version, config.patience.request, |fields| answers::written(fields, version));
     let answer = answer.await.inspect_err(|_| client.cluster.drop_idle(broker))?;
     client.cluster.give_back(broker, connection);
-    let outcome = |(partition, (_, code, offset, message)): (TopicPartition, answers::Written)| {
+    let outcome = |(partition, (_, code, offset, message)): (TopicPartition, answers::ProduceOutcome)| {
         let outcome = match ResponseError::try_from_code(code) {
             // It has been written by an earlier request whose answer was lost.
             None | Some(ResponseError::DuplicateSequenceNumber) => {
-                Outcome::Written(Some(offset).filter(|offset| *offset >= 0))
+                Outcome::WriteSummary(Some(offset).filter(|offset| *offset >= 0))
             }
             Some(kind) => {
                 let error = failure(kind, format!("records could not be written to {partition}"));

@@ -52,7 +52,7 @@ pub(super) struct Identity {
 }
 
 /// Who has written, and if anything was written then where first.
-pub(super) struct Written {
+pub(super) struct WriteSummary {
     pub(super) stamp: Stamp,
     pub(super) first: Option<Option<(TopicPartition, i64)>>,
 }
@@ -140,7 +140,7 @@ impl Shared {
     }
 
     /// Changes who writes, when nothing is under way. Who has written until now.
-    pub(super) fn identify(&self, identity: Option<Identity>) -> Option<Written> {
+    pub(super) fn identify(&self, identity: Option<Identity>) -> Option<WriteSummary> {
         let mut state = self.state.lock();
         let before = std::mem::replace(&mut state.identity, identity)?;
         let mut first = None;
@@ -152,7 +152,7 @@ impl Shared {
                 first = Some(first.flatten().or(place));
             }
         }
-        Some(Written { stamp: before.stamp, first })
+        Some(WriteSummary { stamp: before.stamp, first })
     }
 
     /// Adds a record to its batch; false if the buffer has no room now.

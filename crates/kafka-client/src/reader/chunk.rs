@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Ends, Position};
 use crate::answers;
-use crate::records::{Flaw, Header, Records, is_abort_marker};
+use crate::records::{DecodeError, Header, Records, is_abort_marker};
 
 /// Batches of a partition that were not returned yet.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl Chunk {
         from: i64,
         read_committed: bool,
         check_crcs: bool,
-    ) -> Result<Option<Records>, (i64, Flaw)> {
+    ) -> Result<Option<Records>, (i64, DecodeError)> {
         loop {
             let header = Header::parse(&self.batches).map_err(|flaw| (self.position.offset, flaw))?;
             let Some(header) = header else { return Ok(None) };

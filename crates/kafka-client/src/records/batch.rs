@@ -19,7 +19,7 @@ const LOG_APPEND_TIME: i16 = 1 << 3;
 
 /// Why a batch cannot be read.
 #[derive(Debug)]
-pub(crate) struct Flaw(pub(crate) String);
+pub(crate) struct DecodeError(pub(crate) String);
 
 /// What stands before the records of a batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,17 +41,17 @@ pub(crate) struct Header {
 
 impl Header {
     /// The header of the batch that `bytes` begin with; `None` if it is cut off, as the last one of an answer may be.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Self>, Flaw> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
         let Some(prefix) = bytes.get(..PREFIX_BYTES + 5) else { return Ok(None) };
         let length = i32::from_be_bytes(field(prefix, 8));
         let magic = prefix[16];
         let bytes_min = match magic {
             0 | 1 => legacy::bytes_min(magic),
             2 => HEADER_BYTES,
-            _ => return Err(Flaw(format!("its message format is {magic}, and only 0, 1 and 2 exist"))),
+            _ => return Err(DecodeError(format!("its message format is {magic}, and only 0, 1 and 2 exist"))),
         };
         let length = usize::try_from(length).ok().filter(|length| length + PREFIX_BYTES >= bytes_min);
-        let length = length.ok_or_else(|| Flaw("its length is impossible".to_owned()))? + PREFIX_BYTES;
+        let length = length.ok_or_else(|| DecodeError("its length is impossible".to_owned()))? + PREFIX_BYTES;
         if length > bytes.len() {
             return Ok(None);
         }
@@ -112,7 +112,7 @@ pub(super) fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Records {
     bytes: Bytes,
-    places: Vec<Place>,
+    places: Vec<RecordLayout>,
     /// Copies of the headers that have names with invalid UTF-8, in which these names are repaired.
     repaired_headers: Vec<u8>,
     header: Header,
@@ -120,7 +120,7 @@ pub(crate) struct Records {
 
 /// Where a record's parts lie.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct RecordLayout {
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) key: Option<(u32, u32)>,
@@ -132,26 +132,26 @@ pub(super) struct Place {
 
 impl Records {
     /// Reads a whole batch, leaving out records before offset `from`.
-    pub(crate) fn parse(batch: &Bytes, header: Header, from: i64, check_crc: bool) -> Result<Self, Flaw> {
+    pub(crate) fn parse(batch: &Bytes, header: Header, from: i64, check_crc: bool) -> Result<Self, DecodeError> {
         let mut repaired_headers = Vec::new();
         if header.magic < 2 {
             let (bytes, places) = legacy::parse(batch, &header, from, check_crc)?;
             return Ok(Self { bytes, places, repaired_headers, header });
         }
         if check_crc && crc32c::crc32c(&batch[CHECKED_FROM..header.bytes]) != header.crc {
-            return Err(Flaw("its checksum is wrong".to_owned()));
+            return Err(DecodeError("its checksum is wrong".to_owned()));
         }
         let packed = batch.slice(HEADER_BYTES..header.bytes);
         let bytes = match Compression::of_attributes(header.attributes) {
             Some(Compression::None) => packed,
             Some(compression) => match compression.unpack(&packed) {
                 Ok(unpacked) => unpacked.into(),
-                Err(error) => return Err(Flaw(format!("it cannot be unpacked: {error}"))),
+                Err(error) => return Err(DecodeError(format!("it cannot be unpacked: {error}"))),
             },
-            None => return Err(Flaw("it is compressed in an unknown way".to_owned())),
+            None => return Err(DecodeError("it is compressed in an unknown way".to_owned())),
         };
         let places = places(&bytes, &header, from, &mut repaired_headers);
-        let places = places.ok_or_else(|| Flaw("its records are broken".to_owned()))?;
+        let places = places.ok_or_else(|| DecodeError("its records are broken".to_owned()))?;
         Ok(Self { bytes, places, repaired_headers, header })
     }
 
@@ -172,11 +172,11 @@ impl Records {
     }
 
     pub(crate) fn memory_size(&self) -> usize {
-        self.bytes.len() + self.repaired_headers.len() + self.places.capacity() * size_of::<Place>()
+        self.bytes.len() + self.repaired_headers.len() + self.places.capacity() * size_of::<RecordLayout>()
     }
 
     #[inline]
-    fn record(&self, place: &Place) -> Record<'_> {
+    fn record(&self, place: &RecordLayout) -> Record<'_> {
         let part = |(start, end): (u32, u32)| &self.bytes[start as usize..end as usize];
         let headers: &[u8] = if place.has_repaired_headers { &self.repaired_headers } else { &self.bytes };
         Record {
@@ -193,7 +193,7 @@ impl Records {
 }
 
 /// Finds all records from an offset on; `None` if they are broken.
-fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u8>) -> Option<Vec<Place>> {
+fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u8>) -> Option<Vec<RecordLayout>> {
     let count = usize::try_from(header.records).ok().filter(|count| count * RECORD_BYTES_MIN <= bytes.len())?;
     let mut places = Vec::with_capacity(count);
     let mut rest = Cursor::new(bytes);
@@ -215,7 +215,7 @@ fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u
             return None;
         }
         if header.base_offset.checked_add(i64::from(offset_delta))? >= from {
-            places.push(Place {
+            places.push(RecordLayout {
                 timestamp_delta,
                 offset_delta,
                 key,

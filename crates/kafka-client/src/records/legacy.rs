@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::Compression;
-use super::batch::{Flaw, Header, PREFIX_BYTES, Place, field};
+use super::batch::{DecodeError, Header, PREFIX_BYTES, RecordLayout, field};
 
 /// The checksum covers the message from its magic byte on.
 const MAGIC_AT: usize = 16;
@@ -48,18 +48,23 @@ pub(super) fn header(message: &[u8]) -> Header {
 }
 
 /// Returns the uncompressed bytes of a message, and its records from offset `from` on.
-pub(super) fn parse(message: &Bytes, header: &Header, from: i64, check_crc: bool) -> Result<(Bytes, Vec<Place>), Flaw> {
-    let broken = || Flaw("its records are broken".to_owned());
+pub(super) fn parse(
+    message: &Bytes,
+    header: &Header,
+    from: i64,
+    check_crc: bool,
+) -> Result<(Bytes, Vec<RecordLayout>), DecodeError> {
+    let broken = || DecodeError("its records are broken".to_owned());
     let message = message.slice(..header.bytes);
     if check_crc {
         let mut crc = flate2::Crc::new();
         crc.update(&message[MAGIC_AT..]);
         if crc.sum() != header.crc {
-            return Err(Flaw("its checksum is wrong".to_owned()));
+            return Err(DecodeError("its checksum is wrong".to_owned()));
         }
     }
     let compression = Compression::of_attributes(header.attributes);
-    let compression = compression.ok_or_else(|| Flaw("it is compressed in an unknown way".to_owned()))?;
+    let compression = compression.ok_or_else(|| DecodeError("it is compressed in an unknown way".to_owned()))?;
     let bytes = if compression == Compression::None {
         message
     } else {
@@ -67,14 +72,14 @@ pub(super) fn parse(message: &Bytes, header: &Header, from: i64, check_crc: bool
         let (start, end) = value.ok_or_else(broken)?;
         let packed = &message[start as usize..end as usize];
         let unpacked = if header.magic == 0 { compression.unpack_format_0(packed) } else { compression.unpack(packed) };
-        unpacked.map_err(|error| Flaw(format!("it cannot be unpacked: {error}")))?.into()
+        unpacked.map_err(|error| DecodeError(format!("it cannot be unpacked: {error}")))?.into()
     };
     let places = places(&bytes, header, from).ok_or_else(broken)?;
     Ok((bytes, places))
 }
 
 /// Locates the uncompressed messages in `bytes`, with offsets relative to that of the `outer` message.
-fn places(bytes: &[u8], outer: &Header, from: i64) -> Option<Vec<Place>> {
+fn places(bytes: &[u8], outer: &Header, from: i64) -> Option<Vec<RecordLayout>> {
     let mut messages = Vec::new();
     let mut at = 0;
     while at < bytes.len() {
@@ -83,7 +88,7 @@ fn places(bytes: &[u8], outer: &Header, from: i64) -> Option<Vec<Place>> {
             return None;
         }
         let (key, value) = key_and_value(bytes, at, &inner)?;
-        let place = Place { timestamp_delta: inner.max_timestamp, key, value, ..Place::default() };
+        let place = RecordLayout { timestamp_delta: inner.max_timestamp, key, value, ..RecordLayout::default() };
         messages.push((inner.base_offset, place));
         at += inner.bytes;
     }
@@ -93,7 +98,7 @@ fn places(bytes: &[u8], outer: &Header, from: i64) -> Option<Vec<Place>> {
     for (offset, place) in messages {
         let offset_delta = i32::try_from(offset.checked_sub(last)?).ok().filter(|delta| *delta <= 0)?;
         if outer.base_offset.checked_add(offset_delta.into())? >= from {
-            places.push(Place { offset_delta, ..place });
+            places.push(RecordLayout { offset_delta, ..place });
         }
     }
     Some(places)

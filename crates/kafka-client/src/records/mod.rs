@@ -5,7 +5,7 @@ mod build;
 mod compression;
 mod legacy;
 
-pub(crate) use batch::{Flaw, Header, Records, is_abort_marker};
+pub(crate) use batch::{DecodeError, Header, Records, is_abort_marker};
 pub(crate) use build::{Filled, Filling, Stamp};
 pub(crate) use compression::Compression;
 

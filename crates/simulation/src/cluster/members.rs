@@ -169,7 +169,7 @@ pub(super) struct Running {
 }
 
 /// Where a member runs, or ran.
-pub(super) struct Place {
+pub(super) struct MemberHost {
     disk: Disk,
     pub(super) running: Option<Running>,
     /// How far its clock is ahead.
@@ -191,7 +191,7 @@ impl World {
     pub(super) fn found(&mut self, members: u64) {
         for id in 1..=members {
             let skew_ms = self.random.pick(&[0, 0, 40, 700]);
-            self.places.insert(id, Place { disk: Disk::default(), running: None, skew_ms });
+            self.places.insert(id, MemberHost { disk: Disk::default(), running: None, skew_ms });
         }
         (1..=members).for_each(|id| self.start_member(id));
     }

@@ -8,7 +8,7 @@ use weir_types::group::{CheckpointOwner, GroupActor, GroupInfo, GroupLimits, Gro
 use weir_types::ids::{
     Attempt, BarrierId, GroupName, JobId, PartitionId, PinHolder, ReaderId, SnapshotId, SubtaskIndex,
 };
-use weir_types::output::{Fate, Settlement, Writers};
+use weir_types::output::{Decision, Settlement, Writers};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::time::Millis;
 use weir_types::transaction::SinkTransaction;
@@ -63,7 +63,7 @@ pub(super) enum TxnState {
 }
 
 /// What is in a transaction.
-struct Written {
+struct FakeTransaction {
     state: TxnState,
     /// The barrier that it was prepared under.
     mark: Option<BarrierId>,
@@ -103,7 +103,7 @@ pub(super) struct Store {
     pub(super) pins: BTreeMap<(StreamName, PinHolder), StreamCut>,
     /// Whom the newest attempts of jobs have replaced may not write.
     fences: BTreeMap<JobId, Writers>,
-    txns: BTreeMap<Txn, Written>,
+    txns: BTreeMap<Txn, FakeTransaction>,
     /// What plain sinks wrote.
     plain: BTreeMap<JobId, Vec<u64>>,
 }
@@ -169,7 +169,7 @@ impl Store {
             }
             Call::Settle(job, settlement, transactions) => {
                 let committed = self.commit(&transactions);
-                self.settle(&job, settlement).and(committed)
+                self.resolve_output(&job, settlement).and(committed)
             }
             Call::CommitRestored(transactions) => self.commit(&transactions),
         }
@@ -213,7 +213,7 @@ impl Store {
 
     /// Commits what an attempt has prepared up to a mark, and gives up what attempts below have left. One that is older than
     /// the fence decides nothing.
-    fn settle(&mut self, job: &JobId, settlement: Settlement) -> Result<()> {
+    fn resolve_output(&mut self, job: &JobId, settlement: Settlement) -> Result<()> {
         if let Some(below) = &settlement.below {
             let fence = self.fences.entry(job.clone()).or_default();
             if below.attempt < fence.attempt {
@@ -221,14 +221,14 @@ impl Store {
             }
             fence.clone_from(below);
         }
-        let undecided = |written: &Written| matches!(written.state, TxnState::Open | TxnState::Prepared);
+        let undecided = |written: &FakeTransaction| matches!(written.state, TxnState::Open | TxnState::Prepared);
         let is_hidden = std::mem::take(&mut self.hides_transactions);
         for (txn, written) in self.txns.iter_mut().filter(|(txn, written)| txn.job == *job && undecided(written)) {
-            written.state = match settlement.fate((SINK, SubtaskIndex(txn.subtask)), txn.attempt, written.mark) {
-                Fate::Committed if is_hidden => written.state,
-                Fate::Committed => TxnState::Committed,
-                Fate::GivenUp => TxnState::Aborted,
-                Fate::Undecided => written.state,
+            written.state = match settlement.decision((SINK, SubtaskIndex(txn.subtask)), txn.attempt, written.mark) {
+                Decision::Committed if is_hidden => written.state,
+                Decision::Committed => TxnState::Committed,
+                Decision::Aborted => TxnState::Aborted,
+                Decision::Undecided => written.state,
             };
         }
         Ok(())
@@ -237,7 +237,7 @@ impl Store {
     /// A record of a transactional sink; begins the transaction if need be.
     pub(super) fn append(&mut self, txn: &Txn, value: u64) -> Result<()> {
         self.check_fence(txn)?;
-        let fresh = || Written { state: TxnState::Open, mark: None, records: Vec::new() };
+        let fresh = || FakeTransaction { state: TxnState::Open, mark: None, records: Vec::new() };
         let written = self.txns.entry(txn.clone()).or_insert_with(fresh);
         if written.state != TxnState::Open {
             return Err(Error::fenced("the transaction is not open"));
@@ -298,7 +298,7 @@ impl Store {
 
     /// A job's transactions that are neither committed nor aborted.
     pub(super) fn pending(&self, job: &JobId) -> BTreeSet<Txn> {
-        let pending = |written: &Written| matches!(written.state, TxnState::Open | TxnState::Prepared);
+        let pending = |written: &FakeTransaction| matches!(written.state, TxnState::Open | TxnState::Prepared);
         self.txns
             .iter()
             .filter(|(txn, written)| txn.job == *job && pending(written))
@@ -316,7 +316,7 @@ impl Store {
 
     /// What was ever written for a job and not taken back.
     pub(super) fn everything(&self, job: &JobId) -> Vec<u64> {
-        let is_kept = |txn: &Txn, written: &Written| match written.state {
+        let is_kept = |txn: &Txn, written: &FakeTransaction| match written.state {
             TxnState::Aborted => false,
             TxnState::TimedOut => self.check_fence(txn).is_ok(),
             _ => true,

@@ -76,14 +76,14 @@ pub(super) struct Sink {
 pub(super) enum Outcome {
     Nothing,
     /// A barrier has passed: this is the subtask's part of the snapshot.
-    Frozen(Barrier, Part),
+    Frozen(Barrier, SnapshotPart),
     Finished,
     Failed(Error),
 }
 
 /// A subtask's part of a snapshot.
 #[derive(Clone, Debug)]
-pub(super) enum Part {
+pub(super) enum SnapshotPart {
     Positions(Vec<SplitPosition>),
     State { sums: Sums, prepared: Option<Vec<u8>> },
 }
@@ -150,7 +150,10 @@ impl Source {
             if barrier.stop != StopMode::Continue {
                 self.stopping = Some((barrier.id, barrier.stop));
             }
-            return Outcome::Frozen(barrier, Part::Positions(self.splits.iter().chain(&self.held).cloned().collect()));
+            return Outcome::Frozen(
+                barrier,
+                SnapshotPart::Positions(self.splits.iter().chain(&self.held).cloned().collect()),
+            );
         }
         if world.store.down || self.splits.is_empty() || self.stopping.is_some() {
             return Outcome::Nothing;
@@ -288,7 +291,7 @@ impl Sink {
         }
         Outcome::Frozen(
             barrier,
-            Part::State { sums: self.sums.clone(), prepared: PreparedTransaction::encode_all(&self.pending) },
+            SnapshotPart::State { sums: self.sums.clone(), prepared: PreparedTransaction::encode_all(&self.pending) },
         )
     }
 

@@ -18,7 +18,7 @@ use weir_types::{Error, Result};
 use super::connections::Session;
 use super::jobs::JobSpec;
 use super::leader::{Leader, Leadership};
-use super::members::{History, Place};
+use super::members::{History, MemberHost};
 use super::storage::Storage;
 use super::store::{Partition, Record, Store};
 use super::subtask::Element;
@@ -85,7 +85,7 @@ pub(super) struct World {
     pub(super) numbers: u64,
     pub(super) history: Arc<Mutex<History>>,
     pub(super) network: Network,
-    pub(super) places: BTreeMap<u64, Place>,
+    pub(super) places: BTreeMap<u64, MemberHost>,
     pub(super) store: Store,
     pub(super) storage: Storage,
     pub(super) managers: BTreeMap<TaskManagerId, TaskManager>,
@@ -320,7 +320,7 @@ impl World {
 
     /// Somebody who leads and has taken over.
     pub(super) fn any_leader(&self) -> Option<u64> {
-        let leads = |place: &Place| {
+        let leads = |place: &MemberHost| {
             let leader = place.running.as_ref().and_then(|running| running.leader.as_ref());
             leader.is_some_and(|leader| leader.recovered && !leader.over)
         };

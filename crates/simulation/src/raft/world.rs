@@ -82,7 +82,7 @@ impl Running {
     }
 }
 
-struct Place {
+struct MemberHost {
     disk: Disk,
     founders: Vec<NodeId>,
     running: Option<Running>,
@@ -95,7 +95,7 @@ pub(super) struct World {
     seed: u64,
     history: Arc<Mutex<History>>,
     network: Network,
-    places: BTreeMap<u64, Place>,
+    places: BTreeMap<u64, MemberHost>,
     leaders: BTreeMap<u64, u64>,
     clients: Clients,
     troubles: Troubles,
@@ -304,7 +304,7 @@ impl World {
             Planted::SkippedSync => Disk::ignoring_sync(),
             _ => Disk::default(),
         };
-        self.places.insert(id, Place { disk, founders, running: None });
+        self.places.insert(id, MemberHost { disk, founders, running: None });
         self.start(id);
     }
 
@@ -401,6 +401,6 @@ impl World {
 }
 
 /// The members that run.
-fn running(places: &mut BTreeMap<u64, Place>) -> BTreeMap<u64, &mut Running> {
+fn running(places: &mut BTreeMap<u64, MemberHost>) -> BTreeMap<u64, &mut Running> {
     places.iter_mut().filter_map(|(id, place)| Some((*id, place.running.as_mut()?))).collect()
 }

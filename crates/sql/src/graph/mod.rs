@@ -1,6 +1,6 @@
 //! Nodes become the job graph: scans planned, expressions simplified, guarded and encoded, exchanges chosen.
 
-mod each;
+mod correlate;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
@@ -98,7 +98,7 @@ pub(crate) fn build(mut nodes: Vec<Node>, name: String, options: JobOptions) -> 
                 let inputs = [input_schema(&nodes, &schemas, node, 0)?, input_schema(&nodes, &schemas, node, 1)?];
                 (join_spec(join, &inputs)?, join_name(join, &inputs))
             }
-            NodeKind::Each(each) => (each::spec(each, &schemas[&index])?, each.name()),
+            NodeKind::Correlate(each) => (correlate::spec(each, &schemas[&index])?, each.name()),
             NodeKind::Sink(SinkNode { table, .. }) => (sink_spec(table)?, format!("Sink({})", table.name)),
         };
         let edges = edges(&nodes, index, &ids, &mut single, graph.options.parallelism);

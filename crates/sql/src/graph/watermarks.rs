@@ -9,7 +9,7 @@ use crate::lower::{EachKind, Node, NodeKind};
 pub(super) fn check(node: &Node) -> Result<()> {
     let condition = match &node.kind {
         NodeKind::Join(join) => join.condition.as_ref(),
-        NodeKind::Each(each) => match &each.what {
+        NodeKind::Correlate(each) => match &each.what {
             EachKind::Unnest { condition, .. } | EachKind::Lookup { filter: condition, .. } => condition.as_ref(),
         },
         _ => None,

@@ -106,14 +106,14 @@ pub(crate) fn infer(nodes: &mut [Node]) -> Result<Vec<String>> {
             | NodeKind::Calc { .. }
             | NodeKind::Window(_)
             | NodeKind::Pattern(_)
-            | NodeKind::Each(_) => {}
+            | NodeKind::Correlate(_) => {}
         }
     }
     Ok(warnings)
 }
 
 /// Tells nodes what the job's options say of how long state lives.
-pub(crate) fn settle_lifetimes(nodes: &mut [Node], options: &JobOptions) {
+pub(crate) fn assign_state_ttls(nodes: &mut [Node], options: &JobOptions) {
     for node in nodes {
         let Some(uid) = &node.uid else { continue };
         match &mut node.kind {
@@ -274,13 +274,13 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             Produced { upsert_key, ..input }
         }
         // What is taken back would meet other rows of the table than it did when it came.
-        NodeKind::Each(EachNode { what: EachKind::Lookup { table, .. }, .. }) if !input.is_inserts() => {
+        NodeKind::Correlate(EachNode { what: EachKind::Lookup { table, .. }, .. }) if !input.is_inserts() => {
             let what = format!("looking table {} up for rows that are updated or deleted", table.name);
             let hint = "Look it up before they are aggregated, or join it without FOR SYSTEM_TIME AS OF.";
             return Err(unsupported(table.location, what, hint));
         }
         // Several rows may be found for one.
-        NodeKind::Each(_) => Produced { upsert_key: None, ..input },
+        NodeKind::Correlate(_) => Produced { upsert_key: None, ..input },
         // Watermarks do not pass an updating aggregate: only a table's own changes get here, and only to sessions and to windows of
         // the clock. Others are groups.
         NodeKind::Window(_) if !input.is_inserts() => {
@@ -386,7 +386,7 @@ fn name(nodes: &[Node], index: usize) -> String {
         NodeKind::Window(_) => "WindowAggregate".to_owned(),
         NodeKind::Pattern(_) => "Match".to_owned(),
         NodeKind::Join(join) => format!("Join(joinType=[{:?}Join])", join.kind),
-        NodeKind::Each(each) => each.name(),
+        NodeKind::Correlate(each) => each.name(),
         NodeKind::Sink(sink) => format!("Sink({})", sink.table.name),
     }
 }
@@ -427,7 +427,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 | NodeKind::Window(_)
                 | NodeKind::Pattern(_)
                 | NodeKind::Source(_)
-                | NodeKind::Each(_) => true,
+                | NodeKind::Correlate(_) => true,
             };
         }
     }

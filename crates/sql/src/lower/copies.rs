@@ -13,8 +13,8 @@ use super::lowering::{Lowering, Piece};
 use super::window::{as_border, call, name, window_call};
 use crate::error::unsupported;
 use crate::query::sets::BRANCHES_MAX;
-use crate::relations::each::passed_on;
-use crate::relations::{Column, Each, Kind, Rel, column};
+use crate::relations::correlate::passed_on;
+use crate::relations::{Column, Correlate, Kind, Rel, column};
 
 /// Most windows of a row that are each a branch of the dataflow. More are the elements of an array.
 const BRANCHED_MAX: i64 = 64;
@@ -98,8 +98,8 @@ fn with_each(input: &Arc<Rel>, shifts_ms: impl Iterator<Item = i64>) -> Result<A
         Column::plain("ORDINALITY", DataType::Int32, false),
     ];
     let columns = passed_on(&input.columns).into_iter().chain(found).collect();
-    let each = Each::Unnest { array, outer: false, condition: None };
-    Ok(Arc::new(Rel { kind: Kind::Each { input: Arc::clone(input), each }, columns }))
+    let each = Correlate::Unnest { array, outer: false, condition: None };
+    Ok(Arc::new(Rel { kind: Kind::Correlate { input: Arc::clone(input), each }, columns }))
 }
 
 fn interval(ms: i64) -> Expr {

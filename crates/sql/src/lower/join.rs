@@ -71,7 +71,7 @@ impl Lowering<'_> {
             Some(known) => {
                 let node = known.node;
                 let uid = self.nodes[node].uid.clone();
-                self.settle_hint(uid.iter().flat_map(|uid| [join_side(uid, 0), join_side(uid, 1)]));
+                self.consume_applied_hint(uid.iter().flat_map(|uid| [join_side(uid, 0), join_side(uid, 1)]));
                 node
             }
             None => {

@@ -3,7 +3,7 @@
 
 pub(crate) mod changelog;
 mod copies;
-mod each;
+mod correlate;
 mod group;
 mod join;
 mod late;
@@ -17,6 +17,7 @@ mod rank;
 mod sessions;
 mod shared;
 mod uid;
+mod uid_text;
 mod window;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ use weir_types::changelog::Takes;
 use weir_types::graph::WindowSpec;
 use weir_types::ids::OperatorUid;
 
-use crate::relations::deduplicated::settled;
+use crate::relations::deduplicated::as_append_only;
 use crate::relations::{Column, Kind, Rel, Table, column};
 use lowering::Piece;
 
@@ -42,7 +43,7 @@ impl<'a> Lowering<'a> {
     pub(crate) fn insert(&mut self, table: &Arc<Table>, rel: &Arc<Rel>, at: Location) -> Result<()> {
         self.uids.lead_to(table);
         self.insert_from = self.nodes.len();
-        let settled = if table.connector.takes() == Takes::Inserts { settled(rel) } else { None };
+        let settled = if table.connector.takes() == Takes::Inserts { as_append_only(rel) } else { None };
         let rel = settled.as_ref().unwrap_or(rel);
         self.settled.extend(settled.clone());
         let pieces = self.pieces(rel)?;
@@ -114,7 +115,7 @@ impl<'a> Lowering<'a> {
                 };
                 Ok(vec![whole(node)])
             }
-            Kind::Living { input, ttl_ms, at } => {
+            Kind::StateTtl { input, ttl_ms, at } => {
                 let outer = self.ttl_ms.replace(*ttl_ms);
                 let pieces = self.pieces(input)?;
                 if self.ttl_ms.take().is_some() {
@@ -128,7 +129,7 @@ impl<'a> Lowering<'a> {
             Kind::Rank { .. } => self.rank(rel),
             Kind::Over { .. } => self.over(rel),
             Kind::Pattern { .. } => self.pattern(rel),
-            Kind::Each { input, each } => self.each(rel, input, each),
+            Kind::Correlate { input, each } => self.each(rel, input, each),
             Kind::Union(inputs) => {
                 let pieces = inputs.iter().map(|input| self.pieces(input)).collect::<Result<Vec<_>>>()?;
                 Ok(pieces.into_iter().flatten().collect())

@@ -52,7 +52,7 @@ pub(crate) enum NodeKind {
     Over(OverSpec),
     Pattern(Box<PatternNode>),
     Join(JoinNode),
-    Each(EachNode),
+    Correlate(EachNode),
     Sink(SinkNode),
 }
 
@@ -161,7 +161,7 @@ impl NodeKind {
             NodeKind::Over(over) => Some(&over.keys),
             NodeKind::Pattern(pattern) => Some(&pattern.keys),
             NodeKind::Join(join) => join.keys.get(input).map(Vec::as_slice),
-            NodeKind::Source(_) | NodeKind::Calc { .. } | NodeKind::Each(_) | NodeKind::Sink(_) => None,
+            NodeKind::Source(_) | NodeKind::Calc { .. } | NodeKind::Correlate(_) | NodeKind::Sink(_) => None,
         }
     }
 }
@@ -177,7 +177,7 @@ pub(crate) struct EachNode {
     pub(crate) outer: bool,
 }
 
-/// See [`Each`].
+/// See [`Correlate`].
 #[derive(Clone, Debug)]
 pub(crate) enum EachKind {
     Lookup {

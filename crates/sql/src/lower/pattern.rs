@@ -14,6 +14,7 @@ use super::node::{Input, Node, NodeKind};
 use super::piece::PreCalc;
 use super::rank::sorted;
 use super::uid::Uids;
+use super::uid_text::{optional, quoted, skip_strategy};
 use crate::relations::over::Time;
 use crate::relations::pattern::{Pattern, ReadOf, Reading, Variable};
 use crate::relations::text::text;
@@ -195,7 +196,7 @@ impl Uids {
         let name = |index: usize| self.column_form(input, index);
         let variable = |variable: &Variable| {
             let Variable { name: _, rows_min, rows_max, greedy, row, condition } = variable;
-            let row = row.as_ref().map(|row| text(row, &name));
+            let row = row.as_ref().map(|row| quoted(&text(row, &name)));
             let condition = condition.as_ref().map(|(expr, readings)| {
                 let read = |index: usize| {
                     let Reading { variable, of, column: _ } = &readings[index];
@@ -204,14 +205,14 @@ impl Uids {
                         ReadOf::Last(offset, index) => format!("last {offset} {}", name(*index)),
                         ReadOf::All(call) => self.calls_form(input, std::slice::from_ref(&**call)),
                     };
-                    format!("{variable:?} {of}")
+                    format!("{} {of}", optional(*variable))
                 };
-                text(expr, &read)
+                quoted(&text(expr, &read))
             });
-            format!("{rows_min} {rows_max:?} {greedy} {row:?} {condition:?}")
+            format!("{rows_min} {} {greedy} {} {}", optional(*rows_max), optional(row), optional(condition))
         };
         let variables: Vec<String> = variables.iter().map(variable).collect();
-        let kind = format!("pattern {skip:?} {within_ms:?} {}", variables.join(","));
+        let kind = format!("pattern {} {} {}", skip_strategy(skip), optional(*within_ms), variables.join(","));
         self.sorted_form(&kind, input, keys, order)
     }
 }

@@ -7,7 +7,7 @@ use weir_types::graph::{AggregateSpec, Frame, OverSpec, RankSpec, SortColumn};
 
 use super::changelog::upsert_keys;
 use super::node::{Input, Node, NodeKind};
-use super::{each, join, pattern};
+use super::{correlate, join, pattern};
 use crate::relations::{column, columns_of, substitute};
 
 /// Prunes all nodes, from the sinks up. What tells changing rows apart is kept, so that they need not be taken back.
@@ -19,7 +19,7 @@ pub(super) fn prune(nodes: &mut [Node]) {
     for index in (0..nodes.len()).rev() {
         match &nodes[index].kind {
             NodeKind::Join(_) => join::prune(nodes, index),
-            NodeKind::Each(_) => each::prune(nodes, index),
+            NodeKind::Correlate(_) => correlate::prune(nodes, index),
             NodeKind::Pattern(_) => pattern::prune(nodes, index),
             kind if is_pruned(kind) => prune_node(nodes, index, &upsert_keys),
             _ => {}
@@ -28,8 +28,8 @@ pub(super) fn prune(nodes: &mut [Node]) {
 }
 
 fn is_pruned(kind: &NodeKind) -> bool {
-    use NodeKind::{Each, Join, Over, Pattern, Rank};
-    matches!(kind, Rank(_) | Over(_) | Pattern(_) | Join(_) | Each(_))
+    use NodeKind::{Correlate, Join, Over, Pattern, Rank};
+    matches!(kind, Rank(_) | Over(_) | Pattern(_) | Join(_) | Correlate(_))
 }
 
 fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>>]) {

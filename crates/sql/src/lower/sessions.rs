@@ -10,8 +10,8 @@ use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 
 use super::lowering::{Lowering, Piece};
-use crate::relations::each::passed_on;
-use crate::relations::{Call, Column, Each, Kind, Rel, Role, column, internal, numbered_schema};
+use crate::relations::correlate::passed_on;
+use crate::relations::{Call, Column, Correlate, Kind, Rel, Role, column, internal, numbered_schema};
 
 impl Lowering<'_> {
     /// The rows of a relation in sessions, whose borders are the last columns.
@@ -56,8 +56,8 @@ fn gathered(rel: &Arc<Rel>) -> Result<Arc<Rel>> {
     let sessions = Arc::new(Rel { kind, columns });
     let (first, array) = (sessions.columns.len(), column(keys.len()));
     let columns = passed_on(&sessions.columns).into_iter().chain(found).collect();
-    let each = Each::Unnest { array, outer: false, condition: None };
-    let rows = Arc::new(Rel { kind: Kind::Each { input: sessions, each }, columns });
+    let each = Correlate::Unnest { array, outer: false, condition: None };
+    let rows = Arc::new(Rel { kind: Kind::Correlate { input: sessions, each }, columns });
     let exprs = (first..first + width).chain(keys.len() + 1..first).map(column).collect();
     Ok(Arc::new(Rel { kind: Kind::Calc { input: rows, predicate: None, exprs }, columns: rel.columns.clone() }))
 }

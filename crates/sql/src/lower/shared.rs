@@ -13,13 +13,13 @@ impl Lowering<'_> {
     /// The node that a relation which keeps state has become, where it was read before.
     pub(super) fn known(&mut self, rel: &Arc<Rel>) -> Option<usize> {
         let node = *self.aggregates.get(&Arc::as_ptr(rel))?;
-        self.settle_hint(self.nodes[node].uid.clone());
+        self.consume_applied_hint(self.nodes[node].uid.clone());
         Some(node)
     }
 
     /// The hint at hand is done with if the state with one of these uids lives by it already: a view brings its hint along
     /// wherever it is read.
-    pub(super) fn settle_hint(&mut self, uids: impl IntoIterator<Item = OperatorUid>) {
+    pub(super) fn consume_applied_hint(&mut self, uids: impl IntoIterator<Item = OperatorUid>) {
         if uids.into_iter().any(|uid| self.ttls.get(&uid).copied() == self.ttl_ms) {
             self.ttl_ms = None;
         }

@@ -23,7 +23,7 @@ use weir_types::graph::{JoinKind, WindowSpec};
 use weir_types::ids::OperatorUid;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Lowering;
+use super::{Lowering, uid_text};
 use crate::relations::text::text;
 use crate::relations::{Call, Join, Kind, Origin, Ranking, Rel, Sort, Table};
 
@@ -123,7 +123,7 @@ impl Uids {
         let (input, keys, sets, calls) = match &rel.kind {
             Kind::Rank { input, ranking } => return self.rank_form(input, ranking),
             Kind::Over { input, window, calls } => {
-                let frame = format!("over {:?}", window.frame);
+                let frame = format!("over {}", uid_text::frame(&window.frame));
                 return format!(
                     "{}|{}",
                     self.sorted_form(&frame, input, &window.keys, &window.order),
@@ -154,7 +154,7 @@ impl Uids {
             let argument = call.argument.as_ref().map_or("*".to_owned(), |argument| text(argument, &name));
             let distinct = if call.distinct { "DISTINCT " } else { "" };
             let filter = call.filter.as_ref().map_or(String::new(), |filter| format!(" IF {}", text(filter, &name)));
-            format!("{:?}({distinct}{argument}){filter}", call.function)
+            format!("{}({distinct}{argument}){filter}", uid_text::aggregate_function(call.function))
         });
         calls.collect::<Vec<_>>().join(",")
     }
@@ -162,7 +162,7 @@ impl Uids {
     /// The ranks that pass are part of it: what lies beyond them is not kept.
     fn rank_form(&self, input: &Rel, ranking: &Ranking) -> String {
         let Ranking { function, keys, order, from: _, to } = ranking;
-        let kind = format!("rank {function:?} {to:?}");
+        let kind = format!("rank {} {}", uid_text::rank_function(*function), uid_text::optional(*to));
         self.sorted_form(&kind, input, keys, order)
     }
 
@@ -192,7 +192,8 @@ impl Uids {
             condition.as_ref().filter(|_| *kind != JoinKind::Inner).map(|condition| text(condition, &column));
         let bounded = if bounds.is_some() { " within" } else { "" };
         let (left, right) = (self.rows_form(left), self.rows_form(right));
-        format!("join {kind:?}{bounded}|{left}|{right}|{}|{}", keys.join(","), condition.unwrap_or_default())
+        let kind = uid_text::join_kind(*kind);
+        format!("join {kind}{bounded}|{left}|{right}|{}|{}", keys.join(","), condition.unwrap_or_default())
     }
 
     /// What a column of a relation means, whatever the script calls it.
@@ -226,7 +227,9 @@ impl Uids {
             | Kind::Join(_) => {
                 format!("[{}]", self.aggregate_uid(rel))
             }
-            Kind::Calc { input, .. } | Kind::Each { input, .. } | Kind::Living { input, .. } => self.window_form(input),
+            Kind::Calc { input, .. } | Kind::Correlate { input, .. } | Kind::StateTtl { input, .. } => {
+                self.window_form(input)
+            }
             Kind::Scan(_) | Kind::Union(_) | Kind::Group { .. } => String::new(),
         }
     }
@@ -235,8 +238,10 @@ impl Uids {
     fn rows_form(&self, rel: &Rel) -> String {
         match &rel.kind {
             Kind::Scan(table) => self.source_uid(table),
-            Kind::Calc { input, .. } | Kind::Window { input, .. } | Kind::Living { input, .. } => self.rows_form(input),
-            Kind::Each { input, each } => {
+            Kind::Calc { input, .. } | Kind::Window { input, .. } | Kind::StateTtl { input, .. } => {
+                self.rows_form(input)
+            }
+            Kind::Correlate { input, each } => {
                 format!("{}+{}", self.rows_form(input), each.form(&|index| self.column_form(input, index)))
             }
             Kind::Aggregate { .. }
@@ -257,11 +262,11 @@ impl Uids {
         match &rel.kind {
             Kind::Scan(table) => self.table_column_form(table, index),
             Kind::Calc { input, exprs, .. } => text(&exprs[index], &|index| self.column_form(input, index)),
-            Kind::Living { input, .. } => self.column_form(input, index),
+            Kind::StateTtl { input, .. } => self.column_form(input, index),
             Kind::Window { input, .. } if index < input.columns.len() => self.column_form(input, index),
-            Kind::Window { .. } => format!("{:?}", rel.columns[index].role),
-            Kind::Each { input, .. } if index < input.columns.len() => self.column_form(input, index),
-            Kind::Each { input, .. } => format!("{}[{}]", self.rows_form(rel), index - input.columns.len()),
+            Kind::Window { .. } => uid_text::column_role(rel.columns[index].role).to_owned(),
+            Kind::Correlate { input, .. } if index < input.columns.len() => self.column_form(input, index),
+            Kind::Correlate { input, .. } => format!("{}[{}]", self.rows_form(rel), index - input.columns.len()),
             Kind::Rank { input, .. } | Kind::Over { input, .. } if index < input.columns.len() => {
                 self.column_form(input, index)
             }
@@ -309,11 +314,11 @@ fn has_rows_of_above(rel: &Rel) -> bool {
         Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Group { .. } => true,
         Kind::Calc { input, .. }
         | Kind::Window { input, .. }
-        | Kind::Living { input, .. }
+        | Kind::StateTtl { input, .. }
         | Kind::Over { input, .. } => has_rows_of_above(input),
         Kind::Rank { input, ranking } => ranking.from == 1 && ranking.to.is_none() && has_rows_of_above(input),
         Kind::Union(inputs) => inputs.iter().all(|input| has_rows_of_above(input)),
-        Kind::Each { .. } | Kind::Pattern { .. } | Kind::Join(_) => false,
+        Kind::Correlate { .. } | Kind::Pattern { .. } | Kind::Join(_) => false,
     }
 }
 
@@ -339,8 +344,7 @@ fn table_form(what: &str, table: &Table) -> String {
     let place = match values.as_slice() {
         [] => String::new(),
         [value] => (*value).to_owned(),
-        // Quoted, so that no two lists look the same.
-        values => format!("{values:?}"),
+        values => uid_text::list(values),
     };
     format!("{what}|{}|{}|{place}", table.name, table.kind())
 }

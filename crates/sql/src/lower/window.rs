@@ -179,7 +179,7 @@ impl<'r> Windowed<'r> {
                     at: below.at,
                 }
             }
-            Kind::Living { at, .. } => return Err(keeps_no_state(*at)),
+            Kind::StateTtl { at, .. } => return Err(keeps_no_state(*at)),
             _ => return Err(Error::internal("an aggregate over rows without a window")),
         };
         windowed.with_drawn(drawn)

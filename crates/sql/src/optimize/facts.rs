@@ -23,7 +23,7 @@ pub(super) type Columns = BTreeSet<usize>;
 
 /// See the module's documentation.
 #[derive(Clone, Debug)]
-pub(super) struct Known {
+pub(super) struct RelStats {
     /// For people.
     pub(super) name: String,
     /// No two rows are equal in all columns of one of these.
@@ -38,7 +38,7 @@ pub(super) struct Known {
     pub(super) changes: bool,
 }
 
-impl Known {
+impl RelStats {
     pub(super) fn is_single(&self) -> bool {
         self.keys.iter().any(BTreeSet::is_empty)
     }
@@ -79,7 +79,7 @@ pub(super) fn uncast(expr: &Expr) -> Option<usize> {
 /// What has been found out.
 pub(super) struct Facts<'a> {
     /// By relation; each is kept, as it is known by its address.
-    known: HashMap<*const Rel, (Arc<Rel>, Rc<Known>)>,
+    known: HashMap<*const Rel, (Arc<Rel>, Rc<RelStats>)>,
     /// See [`crate::PlanContext::sizes`].
     sizes: &'a TableRows,
     /// Tables whose size was asked for in vain.
@@ -99,7 +99,7 @@ impl<'a> Facts<'a> {
         found
     }
 
-    pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<Known> {
+    pub(super) fn of(&mut self, rel: &Arc<Rel>) -> Rc<RelStats> {
         if let Some((_, known)) = self.known.get(&Arc::as_ptr(rel)) {
             return Rc::clone(known);
         }
@@ -108,7 +108,7 @@ impl<'a> Facts<'a> {
         known
     }
 
-    fn found_out(&mut self, rel: &Rel) -> Known {
+    fn found_out(&mut self, rel: &Rel) -> RelStats {
         let place = |exprs: &[Expr], index: usize| exprs.iter().position(|expr| column_index(expr) == Some(index));
         match &rel.kind {
             Kind::Scan(table) => {
@@ -118,10 +118,10 @@ impl<'a> Facts<'a> {
                 // What was measured may change: no key follows from it.
                 let rows = rows.or_else(|| self.size(&table.name, &table.connector));
                 let (rows, changes) = (rows.map(|rows| rows as f64), !table.connector.brings().is_inserts());
-                Known { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
+                RelStats { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
             }
             Kind::Calc { input, predicate, exprs } => {
-                let mut known = Known::clone(&self.of(input));
+                let mut known = RelStats::clone(&self.of(input));
                 for condition in predicate.iter().flat_map(conjuncts) {
                     let share = known.share;
                     known.filter(&condition);
@@ -138,39 +138,46 @@ impl<'a> Facts<'a> {
                 let (keys, changes) =
                     (vec![(0..keys.len()).chain(borders).collect()], known.changes || !calls.is_empty());
                 let name = format!("an aggregate of {}", known.name);
-                Known { name: shortened(name), keys, rows: None, share: 1.0, changes: changes && !is_windowed, ..known }
+                RelStats {
+                    name: shortened(name),
+                    keys,
+                    rows: None,
+                    share: 1.0,
+                    changes: changes && !is_windowed,
+                    ..known
+                }
             }
             Kind::Rank { input, ranking } => {
-                let mut known = Known { changes: false, ..Known::clone(&self.of(input)) };
+                let mut known = RelStats { changes: false, ..RelStats::clone(&self.of(input)) };
                 if ranking.function == RankFunction::RowNumber && ranking.to == Some(ranking.from) {
                     known.keys.extend(ranking.keys.iter().map(column_index).collect::<Option<Columns>>());
                 }
                 known
             }
-            Kind::Living { input, .. } | Kind::Over { input, .. } => Known::clone(&self.of(input)),
-            Kind::Window { input, .. } | Kind::Each { input, .. } => {
-                Known { keys: Vec::new(), rows: None, ..Known::clone(&self.of(input)) }
+            Kind::StateTtl { input, .. } | Kind::Over { input, .. } => RelStats::clone(&self.of(input)),
+            Kind::Window { input, .. } | Kind::Correlate { input, .. } => {
+                RelStats { keys: Vec::new(), rows: None, ..RelStats::clone(&self.of(input)) }
             }
-            Kind::Pattern { input, .. } => Known { keys: Vec::new(), rows: None, ..self.of(input).moved(|_| None) },
+            Kind::Pattern { input, .. } => RelStats { keys: Vec::new(), rows: None, ..self.of(input).moved(|_| None) },
             Kind::Union(inputs) => {
-                let inputs: Vec<Rc<Known>> = inputs.iter().map(|input| self.of(input)).collect();
+                let inputs: Vec<Rc<RelStats>> = inputs.iter().map(|input| self.of(input)).collect();
                 let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
                 let (name, rows) = (shortened(names.join(" and ")), inputs.iter().map(|input| input.rows).sum());
                 let changes = inputs.iter().any(|input| input.changes);
-                Known { name, keys: Vec::new(), filters: Vec::new(), rows, share: 1.0, changes }
+                RelStats { name, keys: Vec::new(), filters: Vec::new(), rows, share: 1.0, changes }
             }
             Kind::Join(join) => self.joined(join),
         }
     }
 
-    fn joined(&mut self, join: &Join) -> Known {
+    fn joined(&mut self, join: &Join) -> RelStats {
         let (left, right, width) = (self.of(&join.left), self.of(&join.right), join.left.columns.len());
         let takes_back = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi) || left.changes || right.changes;
         let changes = takes_back && join.bounds.is_none();
         if join.kind.is_filter() {
-            return Known { changes, share: left.share * 0.4, ..Known::clone(&left) };
+            return RelStats { changes, share: left.share * 0.4, ..RelStats::clone(&left) };
         }
-        let is_by_key = |side: usize, known: &Known| {
+        let is_by_key = |side: usize, known: &RelStats| {
             let compared: Columns = join.keys.iter().filter_map(|key| uncast(&key.sides[side])).collect();
             known.keys.iter().any(|key| key.is_subset(&compared))
         };
@@ -194,7 +201,7 @@ impl<'a> Facts<'a> {
         keys.truncate(KEPT_MAX);
         filters.truncate(KEPT_MAX);
         let name = shortened(format!("{}, {}", left.name, right.name));
-        Known { name, keys, filters, rows: None, share: left.share * right.share, changes }
+        RelStats { name, keys, filters, rows: None, share: left.share * right.share, changes }
     }
 }
 

@@ -38,7 +38,7 @@ impl Optimizer<'_> {
             }
             Kind::Rank { input, ranking } => self.by_partitions(rel, input, &ranking.keys, filters),
             Kind::Over { input, window, .. } => self.by_partitions(rel, input, &window.keys, filters),
-            Kind::Each { input, .. } => {
+            Kind::Correlate { input, .. } => {
                 let width = input.columns.len();
                 let below = below(filters, |index| (index < width).then(|| column(index)));
                 let (input, taken) = self.offered(input, &below.iter().flatten().cloned().collect::<Vec<_>>())?;
@@ -46,7 +46,7 @@ impl Optimizer<'_> {
                 let taken = below.iter().map(|filter| filter.is_some() && taken.next() == Some(true)).collect();
                 Ok((rel.over(vec![input]), taken))
             }
-            Kind::Living { input, .. } => {
+            Kind::StateTtl { input, .. } => {
                 // The hint is about the last join of the script, if that is what keeps state.
                 self.keep_order(input);
                 Ok((rel.over(vec![self.passing(input, Vec::new())?]), vec![false; filters.len()]))

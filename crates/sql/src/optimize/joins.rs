@@ -8,7 +8,7 @@ use weir_types::Result;
 use weir_types::graph::{JoinKind, TimeBounds};
 
 use super::conditions::{factored, following, implied, is_exact, is_movable, is_order};
-use super::facts::Known;
+use super::facts::RelStats;
 use super::{Filtered, Optimizer};
 use crate::relations::join::nulls::without_padding;
 use crate::relations::join::{Reads, of_right};
@@ -110,7 +110,7 @@ impl Optimizer<'_> {
             }
         };
         let (left, right) = (self.facts.of(&join.left), self.facts.of(&join.right));
-        let is_small = |rel: &Rel, known: &Known| known.is_single() || is_of_script(rel);
+        let is_small = |rel: &Rel, known: &RelStats| known.is_single() || is_of_script(rel);
         if !join.keys.is_empty()
             || join.condition.iter().flat_map(conjuncts).any(is_range)
             || (join.kind.is_filter() && join.condition.is_none())
@@ -165,7 +165,7 @@ fn gives_alone(kind: JoinKind, side: usize) -> bool {
 fn is_of_script(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Scan(table) => table.is_single_row(),
-        Kind::Calc { input, .. } | Kind::Each { input, .. } => is_of_script(input),
+        Kind::Calc { input, .. } | Kind::Correlate { input, .. } => is_of_script(input),
         Kind::Group { keys, .. } => rel.columns[..keys.len()].iter().all(|key| key.data_type == DataType::Boolean),
         _ => false,
     }

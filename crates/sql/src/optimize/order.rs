@@ -9,7 +9,7 @@ use std::sync::Arc;
 use datafusion::prelude::Expr;
 
 use super::conditions::factored;
-use super::facts::{Columns, Known, uncast};
+use super::facts::{Columns, RelStats, uncast};
 use super::{Joins, Optimizer};
 use crate::lower::uid_prefix;
 use crate::relations::join::region::{Equalities, Region, Set, Step, Tie, members};
@@ -25,7 +25,7 @@ const KEYS_MAX: usize = 16;
 
 /// What ties two sides together, the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Bond {
+enum EdgeKind {
     /// The job that is restored has joined them.
     Restored,
     /// Rows of one side find one row at most.
@@ -53,7 +53,7 @@ struct Side {
 
 struct Candidate {
     sides: [usize; 2],
-    bond: Bond,
+    edge_kind: EdgeKind,
     /// By side: whether it is asked by a unique key.
     is_by_key: [bool; 2],
     joined: Side,
@@ -74,7 +74,7 @@ impl Optimizer<'_> {
         let filters: Vec<Expr> =
             filters.iter().map(|said| substitute(said, &mut |at| region.exprs[at].clone())).collect();
         region.conditions = region.conditions.iter().chain(&filters).flat_map(factored).collect();
-        let known: Vec<Known> = region.relations.iter().map(|rel| Known::clone(&self.facts.of(rel))).collect();
+        let known: Vec<RelStats> = region.relations.iter().map(|rel| RelStats::clone(&self.facts.of(rel))).collect();
         let order = Order::new(&region, known, self.joins);
         let steps = order.steps();
         if !region.is_as_written(&steps) {
@@ -113,14 +113,14 @@ struct Order<'r> {
 }
 
 impl<'r> Order<'r> {
-    fn new(region: &'r Region, mut known: Vec<Known>, joins: &'r Joins) -> Self {
+    fn new(region: &'r Region, mut known: Vec<RelStats>, joins: &'r Joins) -> Self {
         let reads: Vec<Set> = region.conditions.iter().map(|condition| region.reads(condition)).collect();
         for (condition, reads) in region.conditions.iter().zip(&reads).filter(|(_, reads)| reads.is_power_of_two()) {
             let at = reads.trailing_zeros() as usize;
             let first = region.firsts[at];
             known[at].filter(&substitute(condition, &mut |index| column(index - first)));
         }
-        let side = |(at, known): (usize, &Known)| {
+        let side = |(at, known): (usize, &RelStats)| {
             let keys = known.keys.iter().map(|key| key.iter().map(|own| region.firsts[at] + own).collect()).collect();
             Side { set: 1 << at, keys, rows: known.rows.unwrap_or(ROWS_UNKNOWN), share: known.share }
         };
@@ -136,7 +136,7 @@ impl<'r> Order<'r> {
     }
 
     /// A table that refers to another by its key is taken to be the larger one, unless its source knows better.
-    fn guess_rows(&mut self, known: &[Known]) {
+    fn guess_rows(&mut self, known: &[RelStats]) {
         let all = 0..self.sides.len();
         let pairs = all.clone().flat_map(|one| all.clone().map(move |other| [one, other]));
         let refers = |&[one, other]: &[usize; 2]| {
@@ -159,7 +159,7 @@ impl<'r> Order<'r> {
     /// All joins, each behind those that it reads.
     fn steps(&self) -> Vec<Step> {
         let best = self.chosen(|_| true);
-        let is_restored = best.iter().any(|(bond, _)| *bond == Bond::Restored);
+        let is_restored = best.iter().any(|(edge_kind, _)| *edge_kind == EdgeKind::Restored);
         // What is computed for rows that an earlier join has left may fail for others.
         let may_fail = self
             .region
@@ -171,13 +171,14 @@ impl<'r> Order<'r> {
             return best.into_iter().map(|(_, step)| step).collect();
         }
         let written = self.chosen(|sides| self.region.written.iter().any(|(written, _)| *written == sides));
-        let pairs = |steps: &[(Bond, Step)]| steps.iter().filter(|(bond, _)| *bond == Bond::Nothing).count();
+        let pairs =
+            |steps: &[(EdgeKind, Step)]| steps.iter().filter(|(edge_kind, _)| *edge_kind == EdgeKind::Nothing).count();
         let steps = if self.restored.is_none() && pairs(&best) < pairs(&written) { best } else { written };
         steps.into_iter().map(|(_, step)| step).collect()
     }
 
     /// The best of the joins that `may` be, one after the other.
-    fn chosen(&self, may: impl Fn([Set; 2]) -> bool) -> Vec<(Bond, Step)> {
+    fn chosen(&self, may: impl Fn([Set; 2]) -> bool) -> Vec<(EdgeKind, Step)> {
         let (mut sides, mut steps) = (self.sides.clone(), Vec::new());
         loop {
             let pairs = (0..sides.len()).flat_map(|left| (left + 1..sides.len()).map(move |right| [left, right]));
@@ -185,8 +186,8 @@ impl<'r> Order<'r> {
             let is_written =
                 |of: &Candidate| self.region.written.iter().any(|(sets, _)| *sets == of.sides.map(|at| sides[at].set));
             let better = |one: &Candidate, other: &Candidate| {
-                one.bond
-                    .cmp(&other.bond)
+                one.edge_kind
+                    .cmp(&other.edge_kind)
                     .then(one.cost.total_cmp(&other.cost))
                     .then(is_written(other).cmp(&is_written(one)))
             };
@@ -194,7 +195,7 @@ impl<'r> Order<'r> {
             let Some(best) = pairs.map(|pair| self.candidate(&sides, pair)).min_by(better) else { return steps };
             let [left, right] = best.sides;
             let why = self.why(&best, [&sides[left], &sides[right]]);
-            steps.push((best.bond, Step { sides: [sides[left].set, sides[right].set], why }));
+            steps.push((best.edge_kind, Step { sides: [sides[left].set, sides[right].set], why }));
             sides.remove(right);
             sides[left] = best.joined;
         }
@@ -215,14 +216,14 @@ impl<'r> Order<'r> {
         let is_by_key = self.is_by_key([left, right], &ties);
         let is_single = [left, right].iter().any(|side| side.keys.iter().any(BTreeSet::is_empty));
         let is_about_both = |reads: &Set| reads & !set == 0 && sets.iter().all(|side| reads & side != 0);
-        let bond = match &self.restored {
-            Some(uids) if uids.contains(uid_prefix(&self.region.name(sets)).as_str()) => Bond::Restored,
-            _ if is_by_key != [false; 2] => Bond::Key,
-            _ if ties.iter().any(|tie| tie.is_written) && !self.refer_to_third(&ties) => Bond::Equality,
-            _ if !ties.is_empty() => Bond::Common,
-            _ if self.reads.iter().any(is_about_both) => Bond::Condition,
-            _ if is_single => Bond::Single,
-            _ => Bond::Nothing,
+        let edge_kind = match &self.restored {
+            Some(uids) if uids.contains(uid_prefix(&self.region.name(sets)).as_str()) => EdgeKind::Restored,
+            _ if is_by_key != [false; 2] => EdgeKind::Key,
+            _ if ties.iter().any(|tie| tie.is_written) && !self.refer_to_third(&ties) => EdgeKind::Equality,
+            _ if !ties.is_empty() => EdgeKind::Common,
+            _ if self.reads.iter().any(is_about_both) => EdgeKind::Condition,
+            _ if is_single => EdgeKind::Single,
+            _ => EdgeKind::Nothing,
         };
         let (rows, mut keys) = match is_by_key {
             [true, true] => (
@@ -238,8 +239,14 @@ impl<'r> Order<'r> {
         };
         keys.truncate(KEYS_MAX);
         // Elsewhere guesses are worth less than the order of the script.
-        let cost = if bond <= Bond::Key { left.rows + right.rows + rows } else { 0.0 };
-        Candidate { sides, bond, is_by_key, joined: Side { set, keys, rows, share: left.share * right.share }, cost }
+        let cost = if edge_kind <= EdgeKind::Key { left.rows + right.rows + rows } else { 0.0 };
+        Candidate {
+            sides,
+            edge_kind,
+            is_by_key,
+            joined: Side { set, keys, rows, share: left.share * right.share },
+            cost,
+        }
     }
 
     /// Whether equalities are those of a table's key and no more, as when customers and suppliers are of one nation.
@@ -256,18 +263,18 @@ impl<'r> Order<'r> {
     fn why(&self, join: &Candidate, sides: [&Side; 2]) -> String {
         let [left, right] =
             sides.map(|side| members(side.set).map(|at| self.names[at].as_str()).collect::<Vec<_>>().join(", "));
-        let why = match join.bond {
-            Bond::Restored => "so the snapshot has it".to_owned(),
-            Bond::Key => {
+        let why = match join.edge_kind {
+            EdgeKind::Restored => "so the snapshot has it".to_owned(),
+            EdgeKind::Key => {
                 let side = usize::from(join.is_by_key[1]);
                 let filtered = if sides[side].share < 1.0 { ", which are filtered" } else { "" };
                 format!("by a unique key of the {} rows{filtered}", ["left", "right"][side])
             }
-            Bond::Equality => "the first in the script that equalities tie together".to_owned(),
-            Bond::Common => "by values that many rows may share, as nothing better is left".to_owned(),
-            Bond::Condition => "no equality is left".to_owned(),
-            Bond::Single => "one side has one row".to_owned(),
-            Bond::Nothing => "no condition is left".to_owned(),
+            EdgeKind::Equality => "the first in the script that equalities tie together".to_owned(),
+            EdgeKind::Common => "by values that many rows may share, as nothing better is left".to_owned(),
+            EdgeKind::Condition => "no equality is left".to_owned(),
+            EdgeKind::Single => "one side has one row".to_owned(),
+            EdgeKind::Nothing => "no condition is left".to_owned(),
         };
         format!("({left}) with ({right}): {why}")
     }

@@ -17,7 +17,7 @@ use crate::syntax::data_type::SqlType;
 use crate::syntax::places::{Places, prefix};
 use crate::syntax::temporary::swap;
 use crate::syntax::{Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, table_like};
-use crate::tables::{Entry, Written, create, flink_options, options};
+use crate::tables::{DeclarationText, Entry, create, flink_options, options};
 
 impl Planner<'_> {
     /// `CREATE TABLE`
@@ -77,7 +77,8 @@ impl Planner<'_> {
         if let Some(at) = definition.distributed {
             self.catalog.remark(format!("line {}: DISTRIBUTED has no effect: no connector has buckets", at.line));
         }
-        let written = Written { text: show::definition(definition, false), shown: show::definition(definition, true) };
+        let written =
+            DeclarationText { text: show::definition(definition, false), shown: show::definition(definition, true) };
         self.catalog.written.insert(table.name.clone(), written);
         self.catalog.entries.insert(table.name.clone(), Entry::table(table)?);
         Ok(())
@@ -116,7 +117,7 @@ impl Planner<'_> {
             Some(Entry::View(rel)) => {
                 let written = self.catalog.written.remove(&from.value).unwrap_or_default();
                 let text = written.text.replacen(&format!("`{}`", from.value), &format!("`{}`", to.value), 1);
-                let written = Written { shown: text.clone(), text };
+                let written = DeclarationText { shown: text.clone(), text };
                 self.catalog.written.insert(to.value.clone(), written);
                 self.catalog.entries.insert(to.value.clone(), Entry::View(rel));
                 Ok(())
@@ -211,7 +212,7 @@ impl Planner<'_> {
         }
         let columns = rel.columns.iter().map(|column| format!("`{}`", column.name)).collect::<Vec<_>>().join(", ");
         let written = format!("CREATE VIEW `{}` ({columns}) AS {};\n", view.name.value, view.written);
-        let written = Written { shown: written.clone(), text: written };
+        let written = DeclarationText { shown: written.clone(), text: written };
         self.catalog.written.insert(view.name.value.clone(), written);
         self.catalog.entries.insert(view.name.value.clone(), Entry::View(rel));
         Ok(())

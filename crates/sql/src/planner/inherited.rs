@@ -155,7 +155,7 @@ fn same_name(one: &Declaration, other: &Declaration) -> bool {
 }
 
 /// What is declared, with the statements.
-pub(super) type Known = BTreeMap<(ObjectKind, String), String>;
+pub(super) type DeclaredStatements = BTreeMap<(ObjectKind, String), String>;
 
 impl Planner<'_> {
     /// Declares what was declared before the script; that never fails it. A view may stand on others, which come first then.
@@ -197,8 +197,8 @@ impl Planner<'_> {
     }
 
     /// What is declared now.
-    fn known(&self) -> Known {
-        let mut known = Known::new();
+    fn known(&self) -> DeclaredStatements {
+        let mut known = DeclaredStatements::new();
         if self.context.session.is_none() {
             return known;
         }
@@ -220,7 +220,7 @@ impl Planner<'_> {
     }
 
     /// What the session has said by now, and what is declared otherwise for all.
-    pub(super) fn settled(&self, is_temporary: bool) -> (Session, Vec<DeclarationChange>) {
+    pub(super) fn session_and_changes(&self, is_temporary: bool) -> (Session, Vec<DeclarationChange>) {
         let Some(session) = &self.context.session else { return Default::default() };
         let database = self.catalog.places.current().to_owned();
         let mut temporary = session.temporary.clone();

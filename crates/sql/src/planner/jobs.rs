@@ -128,7 +128,7 @@ impl Planner<'_> {
             _ => None,
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
-        changelog::settle_lifetimes(&mut nodes, &options);
+        changelog::assign_state_ttls(&mut nodes, &options);
         let graph = graph::build(nodes, name, options)?;
         // One subtask would combine rows only to combine them again.
         let two_phases = settings.two_phases.unwrap_or(graph.options.parallelism > Parallelism::ONE);

@@ -58,7 +58,7 @@ impl Presentation {
 /// The most rows that a relation has because of a `LIMIT`, in itself or in the subqueries that it selects from or unites.
 fn rows_max(rel: &Rel) -> Option<u64> {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => rows_max(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => rows_max(input),
         Kind::Rank { input, ranking, .. } if ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber => {
             let last = [ranking.to, rows_max(input)].into_iter().flatten().min()?;
             Some(last.saturating_sub(ranking.from - 1))

@@ -189,7 +189,7 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
 /// whose rows are updated and deleted, lie in windows of unequal lengths, or come from an operator that passes each on before the watermark ends its window.
 fn keeps_windows(rel: &Rel) -> bool {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => keeps_windows(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => keeps_windows(input),
         Kind::Window { zone: Some(_), .. } => true,
         Kind::Window { input, window, time, .. } => {
             let changes = |table: &Arc<crate::relations::Table>| !table.connector.brings().is_inserts();

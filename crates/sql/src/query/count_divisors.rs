@@ -14,7 +14,7 @@ use datafusion::prelude::Expr;
 use weir_functions::types;
 use weir_types::graph::AggregateFunction;
 
-use crate::relations::{Call, Column, Each, Kind, OnEmpty, Rel, columns_of, numbered_schema};
+use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, columns_of, numbered_schema};
 
 const NULL_IF: &str = "$null_if";
 
@@ -182,7 +182,9 @@ fn rewrite_kind(kind: &mut Kind, inputs: &[Rewritten], width: usize) -> Vec<Depe
         Kind::Over { calls, .. } => {
             dependencies.extend(calls.iter_mut().map(|call| divisors.rewrite_call(call, false)))
         }
-        Kind::Each { each: Each::Unnest { array, .. }, .. } => dependencies.resize(width, divisors.rewrite(array)),
+        Kind::Correlate { each: Correlate::Unnest { array, .. }, .. } => {
+            dependencies.resize(width, divisors.rewrite(array))
+        }
         Kind::Union(_) => {
             let strongest = |index: usize| inputs.iter().map(|(_, of_input)| of_input[index]).max();
             dependencies = (0..width).filter_map(strongest).collect();
@@ -199,7 +201,7 @@ fn rewrite_kind(kind: &mut Kind, inputs: &[Rewritten], width: usize) -> Vec<Depe
             }
         }
         Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Pattern { .. } => dependencies.clear(),
-        Kind::Window { .. } | Kind::Rank { .. } | Kind::Living { .. } | Kind::Each { .. } => {}
+        Kind::Window { .. } | Kind::Rank { .. } | Kind::StateTtl { .. } | Kind::Correlate { .. } => {}
     }
     dependencies
 }

@@ -44,7 +44,7 @@ impl Binder<'_> {
 /// The aggregate without keys that a relation is, filters and projections aside.
 fn top_aggregate(rel: &Rel) -> Option<&Rel> {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => top_aggregate(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => top_aggregate(input),
         Kind::Group { keys, .. } if keys.is_empty() => Some(rel),
         _ => None,
     }
@@ -52,7 +52,7 @@ fn top_aggregate(rel: &Rel) -> Option<&Rel> {
 
 fn left_to_reader(rel: &Arc<Rel>) -> Arc<Rel> {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => rel.over(vec![left_to_reader(input)]),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => rel.over(vec![left_to_reader(input)]),
         Kind::Group { keys, on_empty: OnEmpty::NoRow, .. } if keys.is_empty() => {
             with_on_empty(Arc::clone(rel), OnEmpty::LeftToReader)
         }

@@ -153,19 +153,19 @@ impl StateTtls {
         self.of.retain(|(table, ttl_ms)| {
             let relation = source.relations.iter().find(|relation| relation.name.as_ref() == Some(table));
             let columns = relation.and_then(|relation| Some(*relation.columns.first()?..relation.columns.last()? + 1));
-            let living = columns.and_then(|columns| join::with_ttl(&source.rel, columns, *ttl_ms));
-            let given = living.is_some();
-            source.rel = living.unwrap_or_else(|| Arc::clone(&source.rel));
+            let with_ttl = columns.and_then(|columns| join::with_ttl(&source.rel, columns, *ttl_ms));
+            let given = with_ttl.is_some();
+            source.rel = with_ttl.unwrap_or_else(|| Arc::clone(&source.rel));
             !given
         });
     }
 
     /// The relation of the query, whose own state lives as long as is left to say.
-    pub(crate) fn living(self, rel: Arc<Rel>) -> Result<Arc<Rel>> {
+    pub(crate) fn apply_to(self, rel: Arc<Rel>) -> Result<Arc<Rel>> {
         let (at, columns) = (self.at, rel.columns.clone());
         Ok(match self.rest()? {
             None => rel,
-            Some(ttl_ms) => Arc::new(Rel { kind: Kind::Living { input: rel, ttl_ms, at }, columns }),
+            Some(ttl_ms) => Arc::new(Rel { kind: Kind::StateTtl { input: rel, ttl_ms, at }, columns }),
         })
     }
 

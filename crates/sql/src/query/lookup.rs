@@ -15,9 +15,11 @@ use super::binder::{Binder, Source, idents, renamed_columns};
 use super::unnest::unnested;
 use crate::bind::{Context, Relation, Scope};
 use crate::error::{invalid, refuse_if, start, unsupported};
-use crate::relations::each::passed_on;
+use crate::relations::correlate::passed_on;
 use crate::relations::simplify::{conjunction, conjuncts};
-use crate::relations::{Column, Each, Kind, Lookup, Origin, Rel, Table, column, column_index, columns_of, substitute};
+use crate::relations::{
+    Column, Correlate, Kind, Lookup, Origin, Rel, Table, column, column_index, columns_of, substitute,
+};
 use crate::tables::Entry;
 
 const EXAMPLE: &str = "Write JOIN t FOR SYSTEM_TIME AS OF s.proctime ON s.key = t.key, with proctime AS PROCTIME().";
@@ -128,8 +130,8 @@ impl Binder<'_> {
                 *key = Expr::Case(Case { expr: None, when_then_expr: whens, else_expr: None });
             }
         }
-        let each = Each::Lookup(Lookup { table, keys, filter, outer });
-        let rel = Arc::new(Rel { kind: Kind::Each { input: left.rel, each }, columns: all });
+        let each = Correlate::Lookup(Lookup { table, keys, filter, outer });
+        let rel = Arc::new(Rel { kind: Kind::Correlate { input: left.rel, each }, columns: all });
         let rest = if outer { None } else { conjunction(of_row.into_iter().chain(rest)) };
         Ok(Source { rel: rel.filter(rest), relations })
     }
@@ -248,7 +250,7 @@ fn is_proctime(rel: &Rel, index: usize) -> bool {
             Origin::Computed(expr) => through(expr, &|_| false),
             Origin::Physical | Origin::Metadata { .. } => false,
         },
-        Kind::Window { input, .. } | Kind::Each { input, .. } => {
+        Kind::Window { input, .. } | Kind::Correlate { input, .. } => {
             index < input.columns.len() && is_proctime(input, index)
         }
         Kind::Union(inputs) => inputs.iter().all(|input| is_proctime(input, index)),

@@ -149,7 +149,7 @@ impl<'a> Binder<'a> {
     pub(crate) fn selected(&self, select: &Select, sorts: &[ast::OrderByExpr]) -> Result<(Arc<Rel>, Order)> {
         let mut ttls = StateTtls::new(select, &self.catalog.remarks)?;
         let (rel, order) = self.select(select, sorts, &mut ttls)?;
-        Ok((ttls.living(rel)?, order))
+        Ok((ttls.apply_to(rel)?, order))
     }
 
     fn select(&self, select: &Select, sorts: &[ast::OrderByExpr], ttls: &mut StateTtls) -> Result<(Arc<Rel>, Order)> {

@@ -273,7 +273,7 @@ impl Binder<'_> {
 /// Whether a relation has one row at most.
 fn is_single(rel: &Rel) -> bool {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => is_single(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => is_single(input),
         Kind::Group { keys, sets, .. } => keys.is_empty() && sets.is_empty(),
         Kind::Rank { ranking, .. } => {
             ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber && ranking.to == Some(ranking.from)

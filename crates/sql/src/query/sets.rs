@@ -20,7 +20,7 @@ use crate::bind::Value;
 use crate::bind::grouping::groupable;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::join::join;
-use crate::relations::{Call, Column, Each, Kind, OnEmpty, Rel, Role, column, internal};
+use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, Role, column, internal};
 
 /// Most relations side by side: each is a branch of the dataflow, and views that are united with themselves double them.
 pub(crate) const BRANCHES_MAX: usize = 1_000;
@@ -32,8 +32,8 @@ fn branches(rel: &Rel, counted: usize) -> usize {
         _ if counted > BRANCHES_MAX => counted,
         Kind::Union(inputs) => inputs.iter().fold(counted, |counted, input| branches(input, counted)),
         Kind::Calc { input, .. }
-        | Kind::Living { input, .. }
-        | Kind::Each { input, .. }
+        | Kind::StateTtl { input, .. }
+        | Kind::Correlate { input, .. }
         | Kind::Window { input, .. } => branches(input, counted),
         // Has one operator, whatever it reads.
         Kind::Scan(_)
@@ -184,7 +184,7 @@ fn repeated(
     let array = array.call(vec![copies([column(width), column(width + 1)])?]);
     let found = [Column::plain("$copy", DataType::Boolean, true), Column::plain("$place", DataType::Int32, false)];
     let all = counted.columns.iter().cloned().chain(found).collect();
-    let kind = Kind::Each { input: counted, each: Each::Unnest { array, outer: false, condition: None } };
+    let kind = Kind::Correlate { input: counted, each: Correlate::Unnest { array, outer: false, condition: None } };
     let input = Arc::new(Rel { kind, columns: all });
     let exprs = (0..width).map(column).collect();
     Ok(Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns }))

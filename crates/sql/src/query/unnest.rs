@@ -11,8 +11,8 @@ use weir_types::Result;
 use super::binder::{Binder, Source};
 use crate::bind::{Relation, Scope};
 use crate::error::{invalid, refuse_if, start, unsupported};
-use crate::relations::each::passed_on;
-use crate::relations::{Column, Each, Kind, Rel, Role, column, column_index};
+use crate::relations::correlate::passed_on;
+use crate::relations::{Column, Correlate, Kind, Rel, Role, column, column_index};
 
 const EXAMPLE: &str = "Write FROM t CROSS JOIN UNNEST(t.elements) AS e (element).";
 
@@ -88,8 +88,8 @@ impl Binder<'_> {
         let condition = condition.transpose()?.map(|condition| condition.expr);
         // Where no row stays without elements, the condition is a filter as any other.
         let (of_elements, filter) = if outer { (condition, None) } else { (None, condition) };
-        let each = Each::Unnest { array: value.expr, outer, condition: of_elements };
-        let rel = Arc::new(Rel { kind: Kind::Each { input: left.rel, each }, columns });
+        let each = Correlate::Unnest { array: value.expr, outer, condition: of_elements };
+        let rel = Arc::new(Rel { kind: Kind::Correlate { input: left.rel, each }, columns });
         Ok(Source { rel: rel.filter(filter), relations })
     }
 }
@@ -101,10 +101,11 @@ fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
     };
     match &rel.kind {
         Kind::Calc { input, exprs, .. } => is_multiset(input, &exprs[index]),
-        Kind::Living { input, .. } => is_multiset(input, expr),
-        Kind::Window { input, .. } | Kind::Rank { input, .. } | Kind::Over { input, .. } | Kind::Each { input, .. } => {
-            index < input.columns.len() && is_multiset(input, expr)
-        }
+        Kind::StateTtl { input, .. } => is_multiset(input, expr),
+        Kind::Window { input, .. }
+        | Kind::Rank { input, .. }
+        | Kind::Over { input, .. }
+        | Kind::Correlate { input, .. } => index < input.columns.len() && is_multiset(input, expr),
         Kind::Join(join) => match index.checked_sub(join.left.columns.len()) {
             Some(index) => is_multiset(&join.right, &column(index)),
             None => is_multiset(&join.left, expr),
@@ -170,8 +171,8 @@ pub(crate) fn rows_of(input: Arc<Rel>, array: Expr, found: Vec<Column>) -> Arc<R
     let mut columns = passed_on(&input.columns);
     columns.extend(found.iter().cloned());
     columns.push(Column::plain("ORDINALITY", DataType::Int32, false));
-    let each = Each::Unnest { array, outer: false, condition: None };
-    let rel = Arc::new(Rel { kind: Kind::Each { input, each }, columns });
+    let each = Correlate::Unnest { array, outer: false, condition: None };
+    let rel = Arc::new(Rel { kind: Kind::Correlate { input, each }, columns });
     let exprs = (first..first + found.len()).map(column).collect();
     Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns: found })
 }

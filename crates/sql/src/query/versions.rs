@@ -16,7 +16,7 @@ use weir_types::graph::{JoinKind, RankFunction, TimeBounds};
 use super::binder::{Binder, Source, both, relations};
 use crate::bind::{Context, Scope, Value};
 use crate::error::{invalid, start, unsupported};
-use crate::relations::deduplicated::{settled, timed};
+use crate::relations::deduplicated::{as_append_only, timed};
 use crate::relations::join::columns;
 use crate::relations::simplify::{conjunction, conjuncts};
 use crate::relations::{Column, Join, Key, Kind, Origin, Rel, column, column_index, internal, numbered_schema, tables};
@@ -216,7 +216,7 @@ fn versions(rel: &Arc<Rel>) -> Option<Versions> {
             }
             if !order.descending {
                 // The first row of each key is its only version.
-                return settled(rel).map(|rel| Versions { rel, key, time, has_ends: false });
+                return as_append_only(rel).map(|rel| Versions { rel, key, time, has_ends: false });
             }
             let first = lit(ScalarValue::Int64(Some(1)));
             let exprs = (0..input.columns.len()).map(column).chain([first]).take(rel.columns.len()).collect();

@@ -19,7 +19,7 @@ use super::column::{Column, Role, column, columns_of, internal, substitute};
 use super::join::{filtered, join, with_ttls};
 use super::outer::OuterRow;
 use super::over::{aggregated, ranked};
-use super::rel::{Call, Each, Join, Kind, OnEmpty, OverWindow, Ranking, Rel, Sort};
+use super::rel::{Call, Correlate, Join, Kind, OnEmpty, OverWindow, Ranking, Rel, Sort};
 use super::simplify::{conjunction, conjuncts};
 use crate::error::unsupported;
 
@@ -89,7 +89,7 @@ fn is_drawn(rel: &Rel, expr: &Expr) -> bool {
                 Some(index) => is_drawn(&join.right, &column(index)),
             },
             Kind::Union(inputs) => inputs.iter().any(|input| is_drawn(input, &column(index))),
-            Kind::Living { input, .. } | Kind::Each { input, .. } | Kind::Window { input, .. } => {
+            Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } | Kind::Window { input, .. } => {
                 index < input.columns.len() && is_drawn(input, &column(index))
             }
             // All readers share what these have computed.
@@ -102,7 +102,7 @@ fn is_drawn(rel: &Rel, expr: &Expr) -> bool {
 /// The aggregate of all rows that a relation is, filters and projections aside.
 fn all_rows(rel: &Arc<Rel>) -> Option<&Arc<Rel>> {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => all_rows(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => all_rows(input),
         Kind::Group { keys, .. } if keys.is_empty() => Some(rel),
         _ => None,
     }
@@ -165,8 +165,8 @@ impl Unnesting {
                 let inputs = inputs.iter().map(|input| self.of(input)).collect::<Result<_>>()?;
                 Ok(Arc::new(Rel { kind: Kind::Union(inputs), columns: self.columns(rel) }))
             }
-            Kind::Living { input, ttl_ms, at } => {
-                let kind = Kind::Living { input: self.of(input)?, ttl_ms: *ttl_ms, at: *at };
+            Kind::StateTtl { input, ttl_ms, at } => {
+                let kind = Kind::StateTtl { input: self.of(input)?, ttl_ms: *ttl_ms, at: *at };
                 Ok(Arc::new(Rel { kind, columns: self.columns(rel) }))
             }
             Kind::Rank { input, ranking } => {
@@ -180,13 +180,13 @@ impl Unnesting {
                 let (window, calls) = (OverWindow { keys, order, ..window.clone() }, self.calls(calls, first));
                 Ok(in_place(aggregated(self.of(input)?, window, calls, self.at), first))
             }
-            Kind::Each { input, each: Each::Unnest { array, outer, condition } } => {
+            Kind::Correlate { input, each: Correlate::Unnest { array, outer, condition } } => {
                 let (first, input) = (input.columns.len(), self.of(input)?);
                 let moved = |expr: &Expr| substitute(expr, &mut |at| column(if at < first { at } else { at + asked }));
                 let condition = condition.as_ref().map(|condition| self.read(&moved(condition), first));
-                let each = Each::Unnest { array: self.read(array, first), outer: *outer, condition };
+                let each = Correlate::Unnest { array: self.read(array, first), outer: *outer, condition };
                 let columns = input.columns.iter().chain(&rel.columns[first..]).cloned().collect();
-                Ok(in_place(Rel { kind: Kind::Each { input, each }, columns }, first))
+                Ok(in_place(Rel { kind: Kind::Correlate { input, each }, columns }, first))
             }
             _ => Err(unsupported(
                 self.at,

@@ -25,7 +25,7 @@ pub(crate) fn timed(rel: &Arc<Rel>) -> Arc<Rel> {
 }
 
 /// The same rows, of which none is taken back because an earlier one has come; none if there are no such rows.
-pub(crate) fn settled(rel: &Arc<Rel>) -> Option<Arc<Rel>> {
+pub(crate) fn as_append_only(rel: &Arc<Rel>) -> Option<Arc<Rel>> {
     Replacing { replace: &first_rows, behind_others: true, known: HashMap::new() }.of(rel)
 }
 
@@ -61,10 +61,10 @@ impl Replacing<'_> {
                 let columns = columns.collect();
                 Some(Rel { kind: Kind::Calc { input, predicate: predicate.clone(), exprs: exprs.clone() }, columns })
             }
-            Kind::Living { input, ttl_ms, at } => {
+            Kind::StateTtl { input, ttl_ms, at } => {
                 let input = self.of(input)?;
                 let columns = input.columns.clone();
-                Some(Rel { kind: Kind::Living { input, ttl_ms: *ttl_ms, at: *at }, columns })
+                Some(Rel { kind: Kind::StateTtl { input, ttl_ms: *ttl_ms, at: *at }, columns })
             }
             _ if !self.behind_others => None,
             Kind::Union(inputs) => {
@@ -73,7 +73,7 @@ impl Replacing<'_> {
                 let all = replaced.into_iter().zip(inputs).map(|(new, old)| new.unwrap_or_else(|| Arc::clone(old)));
                 any.then(|| Kind::Union(all.collect())).and_then(same)
             }
-            Kind::Each { input, each } => same(Kind::Each { input: self.of(input)?, each: each.clone() }),
+            Kind::Correlate { input, each } => same(Kind::Correlate { input: self.of(input)?, each: each.clone() }),
             Kind::Join(join) => {
                 let (left, right) = (self.of(&join.left), self.of(&join.right));
                 if left.is_none() && right.is_none() {
@@ -137,7 +137,7 @@ fn last_row(rel: &Rel) -> Option<Rel> {
 /// Whether the rows of a relation replace one another, as a deduplication's do.
 pub(crate) fn is_replaced(rel: &Rel) -> bool {
     match &rel.kind {
-        Kind::Calc { input, .. } | Kind::Living { input, .. } => is_replaced(input),
+        Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => is_replaced(input),
         Kind::Rank { ranking, .. } => ranking.to.is_some(),
         _ => false,
     }

@@ -41,7 +41,7 @@ fn was_event_time(rel: &Rel, index: usize, may_be_padded: bool) -> bool {
         Kind::Group { input, keys, sets, window_end: None, .. } if sets.is_empty() => {
             keys.get(index).is_some_and(|key| passed_on(input, key))
         }
-        Kind::Living { input, .. } | Kind::Each { input, .. } => {
+        Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } => {
             index < input.columns.len() && was_event_time(input, index, may_be_padded)
         }
         Kind::Union(inputs) => inputs.iter().all(|input| was_event_time(input, index, may_be_padded)),

@@ -18,9 +18,9 @@ use weir_types::Result;
 use weir_types::graph::{JoinKind, TimeBounds};
 
 use super::column::{Column, Role, column, column_index, columns_of, substitute};
-use super::each::passed_on;
+use super::correlate::passed_on;
 use super::over::narrowed;
-use super::rel::{Each, Join, Key, Kind, Rel, origin};
+use super::rel::{Correlate, Join, Key, Kind, Rel, origin};
 use super::simplify::{conjunction, conjuncts};
 
 /// Which of two relations an expression reads.
@@ -96,7 +96,7 @@ pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>>
             conditions.iter().flat_map(conjuncts).partition(weir_functions::reads_watermark);
         return if behind.is_empty() { join.filtered(within) } else { calc(join.filtered(within)?, behind) };
     }
-    if let Kind::Each { input, each } = &rel.kind
+    if let Kind::Correlate { input, each } = &rel.kind
         && gives_pairs(input)
     {
         return filtered_each(input, each, &rel.columns, &conditions);
@@ -108,19 +108,19 @@ pub(crate) fn filtered(rel: Arc<Rel>, conditions: Vec<Expr>) -> Result<Arc<Rel>>
 fn gives_pairs(rel: &Rel) -> bool {
     match &rel.kind {
         Kind::Join(_) => true,
-        Kind::Each { input, .. } => gives_pairs(input),
+        Kind::Correlate { input, .. } => gives_pairs(input),
         _ => false,
     }
 }
 
 /// What conditions say about the rows of a join alone goes to the join: `FROM a, b, UNNEST(b.x) WHERE a.k = b.k`.
-fn filtered_each(input: &Arc<Rel>, each: &Each, columns: &[Column], conditions: &[Expr]) -> Result<Arc<Rel>> {
+fn filtered_each(input: &Arc<Rel>, each: &Correlate, columns: &[Column], conditions: &[Expr]) -> Result<Arc<Rel>> {
     let width = input.columns.len();
     let conditions = conditions.iter().flat_map(conjuncts);
     let (below, above): (Vec<_>, Vec<_>) = conditions.partition(|condition| Reads::of(condition, width) == Reads::Left);
     let input = filtered(Arc::clone(input), below)?;
     let columns = passed_on(&input.columns).into_iter().chain(columns[width..].iter().cloned()).collect();
-    let rel = Arc::new(Rel { kind: Kind::Each { input, each: each.clone() }, columns });
+    let rel = Arc::new(Rel { kind: Kind::Correlate { input, each: each.clone() }, columns });
     if above.is_empty() { Ok(rel) } else { calc(rel, above) }
 }
 

@@ -1,9 +1,9 @@
 //! Relational algebra between binding and the job graph, and what holds for it however a script was written.
 
 pub(crate) mod column;
+pub(crate) mod correlate;
 pub(crate) mod decorrelate;
 pub(crate) mod deduplicated;
-pub(crate) mod each;
 pub(crate) mod former_time;
 pub(crate) mod join;
 pub(crate) mod outer;
@@ -17,5 +17,7 @@ pub(crate) mod text;
 mod walk;
 
 pub(crate) use column::{Column, Role, column, column_index, columns_of, internal, numbered_schema, substitute};
-pub(crate) use rel::{Call, Each, Join, Key, Kind, Lookup, OnEmpty, OverWindow, Placement, Ranking, Rel, Sort, tables};
+pub(crate) use rel::{
+    Call, Correlate, Join, Key, Kind, Lookup, OnEmpty, OverWindow, Placement, Ranking, Rel, Sort, tables,
+};
 pub(crate) use table::{Origin, Table, Watermark};

@@ -82,7 +82,7 @@ fn is_clock(expr: &Expr, input: &Rel) -> bool {
     match &input.kind {
         Kind::Scan(table) => matches!(&table.origins[index], Origin::Computed(expr) if is_clock(expr, input)),
         Kind::Calc { input, exprs, .. } => is_clock(&exprs[index], input),
-        Kind::Living { input, .. } => is_clock(expr, input),
+        Kind::StateTtl { input, .. } => is_clock(expr, input),
         Kind::Window { input, .. } | Kind::Rank { input, .. } | Kind::Over { input, .. } => {
             index < input.columns.len() && is_clock(expr, input)
         }
@@ -130,10 +130,10 @@ fn windowed_by(rel: &Rel) -> Option<ValueOrigin> {
     match &rel.kind {
         Kind::Window { input, time, .. } => Some(origin(input, *time)),
         Kind::Calc { input, .. }
-        | Kind::Living { input, .. }
+        | Kind::StateTtl { input, .. }
         | Kind::Rank { input, .. }
         | Kind::Over { input, .. }
-        | Kind::Each { input, .. } => windowed_by(input),
+        | Kind::Correlate { input, .. } => windowed_by(input),
         _ => None,
     }
 }
@@ -199,8 +199,8 @@ impl Bound {
                 let input = self.apply(input, column_index(exprs.get(index)?)?)?;
                 Kind::Calc { input, predicate: predicate.clone(), exprs: exprs.clone() }
             }
-            Kind::Living { input, ttl_ms, at } => {
-                Kind::Living { input: self.apply(input, index)?, ttl_ms: *ttl_ms, at: *at }
+            Kind::StateTtl { input, ttl_ms, at } => {
+                Kind::StateTtl { input: self.apply(input, index)?, ttl_ms: *ttl_ms, at: *at }
             }
             Kind::Rank { input, ranking } if index == input.columns.len() => {
                 let (from, to) = (self.from.unsigned_abs(), self.to.max(1).unsigned_abs());

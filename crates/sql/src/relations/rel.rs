@@ -107,9 +107,9 @@ pub(crate) enum Kind {
     /// A row for each match of a pattern.
     Pattern { input: Arc<Rel>, pattern: Box<Pattern> },
     /// The same rows; the state that its last operator keeps lives so long after it was written.
-    Living { input: Arc<Rel>, ttl_ms: u64, at: Location },
+    StateTtl { input: Arc<Rel>, ttl_ms: u64, at: Location },
     /// Joins each row with rows that are found for it alone. Columns: those of the input, then those of what is found.
-    Each { input: Arc<Rel>, each: Each },
+    Correlate { input: Arc<Rel>, each: Correlate },
     /// All rows of all inputs.
     Union(Vec<Arc<Rel>>),
     /// Rows of two relations that match. Columns: those of the left one, then those of the right one, unless it only filters.
@@ -124,11 +124,11 @@ impl Rel {
             Kind::Scan(_)
             | Kind::Calc { .. }
             | Kind::Window { .. }
-            | Kind::Each { .. }
+            | Kind::Correlate { .. }
             | Kind::Rank { .. }
             | Kind::Over { .. }
             | Kind::Pattern { .. }
-            | Kind::Living { .. }
+            | Kind::StateTtl { .. }
             | Kind::Union(_)
             | Kind::Join(_) => 0,
         }
@@ -145,8 +145,11 @@ pub(crate) fn origin(rel: &Rel, index: usize) -> ValueOrigin {
             Some(index) => origin(input, index),
             None => (rel, index),
         },
-        Kind::Living { input, .. } => origin(input, index),
-        Kind::Window { input, .. } | Kind::Rank { input, .. } | Kind::Over { input, .. } | Kind::Each { input, .. }
+        Kind::StateTtl { input, .. } => origin(input, index),
+        Kind::Window { input, .. }
+        | Kind::Rank { input, .. }
+        | Kind::Over { input, .. }
+        | Kind::Correlate { input, .. }
             if index < input.columns.len() =>
         {
             origin(input, index)
@@ -201,7 +204,7 @@ pub(crate) struct OverWindow {
 
 /// What is found for each row.
 #[derive(Clone, Debug)]
-pub(crate) enum Each {
+pub(crate) enum Correlate {
     /// Rows that a table has when the row comes. Columns: all of the table's.
     Lookup(Lookup),
     /// Elements of an array, or entries of a map. Columns: the fields of a ROW, key and value of a map, or the element; then
@@ -209,7 +212,7 @@ pub(crate) enum Each {
     Unnest { array: Expr, outer: bool, condition: Option<Expr> },
 }
 
-/// See [`Each::Lookup`].
+/// See [`Correlate::Lookup`].
 #[derive(Clone, Debug)]
 pub(crate) struct Lookup {
     pub(crate) table: Arc<Table>,
@@ -226,8 +229,8 @@ pub(crate) fn tables(rel: &Rel) -> Vec<Arc<Table>> {
         Kind::Scan(table) => vec![Arc::clone(table)],
         Kind::Calc { input, .. }
         | Kind::Window { input, .. }
-        | Kind::Each { input, .. }
-        | Kind::Living { input, .. } => tables(input),
+        | Kind::Correlate { input, .. }
+        | Kind::StateTtl { input, .. } => tables(input),
         Kind::Aggregate { .. }
         | Kind::Group { .. }
         | Kind::Rank { .. }

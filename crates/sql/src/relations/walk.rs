@@ -8,7 +8,7 @@ use datafusion::prelude::Expr;
 use weir_types::graph::AggregateFunction;
 
 use super::column::{Column, Role, column};
-use super::rel::{Call, Each, Kind, OnEmpty, Rel};
+use super::rel::{Call, Correlate, Kind, OnEmpty, Rel};
 use super::simplify::conjunction;
 use super::table::Table;
 
@@ -24,8 +24,8 @@ impl Rel {
             | Kind::Rank { input, .. }
             | Kind::Over { input, .. }
             | Kind::Pattern { input, .. }
-            | Kind::Living { input, .. }
-            | Kind::Each { input, .. } => vec![input],
+            | Kind::StateTtl { input, .. }
+            | Kind::Correlate { input, .. } => vec![input],
             Kind::Union(inputs) => inputs.iter().collect(),
             Kind::Join(join) => vec![&join.left, &join.right],
         }
@@ -66,8 +66,8 @@ impl Rel {
             | Kind::Rank { input, .. }
             | Kind::Over { input, .. }
             | Kind::Pattern { input, .. }
-            | Kind::Living { input, .. }
-            | Kind::Each { input, .. } => vec![input],
+            | Kind::StateTtl { input, .. }
+            | Kind::Correlate { input, .. } => vec![input],
             Kind::Union(inputs) => inputs.iter_mut().collect(),
             Kind::Join(join) => vec![&mut join.left, &mut join.right],
         };
@@ -89,13 +89,15 @@ impl Rel {
                 let order = window.order.iter().map(|sort| &sort.expr);
                 window.keys.iter().chain(order).chain(calls.iter().flat_map(Call::exprs)).collect()
             }
-            Kind::Each { each: Each::Unnest { array, condition, .. }, .. } => condition.iter().chain([array]).collect(),
+            Kind::Correlate { each: Correlate::Unnest { array, condition, .. }, .. } => {
+                condition.iter().chain([array]).collect()
+            }
             Kind::Join(join) => join.keys.iter().flat_map(|key| &key.sides).chain(&join.condition).collect(),
-            Kind::Each { each: Each::Lookup(_), .. }
+            Kind::Correlate { each: Correlate::Lookup(_), .. }
             | Kind::Scan(_)
             | Kind::Window { .. }
             | Kind::Pattern { .. }
-            | Kind::Living { .. }
+            | Kind::StateTtl { .. }
             | Kind::Union(_) => Vec::new(),
         }
     }

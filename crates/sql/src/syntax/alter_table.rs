@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use weir_types::Result;
 
 use super::reader::Reader;
-use super::statement::{Alter, Change, ColumnDefinition, CreateTable, Place};
+use super::statement::{Alter, Change, ColumnDefinition, ColumnPosition, CreateTable};
 use crate::error::invalid;
 
 impl Reader<'_> {
@@ -53,9 +53,9 @@ impl Reader<'_> {
             self.table_item(&mut items)?;
             if let Some(column) = items.columns.get(known) {
                 if self.word("FIRST") {
-                    places.push((column.name.value.clone(), Place::First));
+                    places.push((column.name.value.clone(), ColumnPosition::First));
                 } else if self.word("AFTER") {
-                    places.push((column.name.value.clone(), Place::After(self.identifier()?)));
+                    places.push((column.name.value.clone(), ColumnPosition::After(self.identifier()?)));
                 }
             }
             if !several || !self.parser.consume_token(&Token::Comma) {
@@ -135,7 +135,7 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
     Ok(table)
 }
 
-fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, Place)], modify: bool) -> Result<()> {
+fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, ColumnPosition)], modify: bool) -> Result<()> {
     for column in &items.columns {
         let (name, known) = (&column.name, position(table, &column.name).ok());
         let mut index = match (known, modify) {
@@ -152,8 +152,8 @@ fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, Place)],
         };
         if let Some((_, place)) = places.iter().find(|(placed, _)| *placed == name.value) {
             index = match place {
-                Place::First => 0,
-                Place::After(other) => position(table, other)? + 1,
+                ColumnPosition::First => 0,
+                ColumnPosition::After(other) => position(table, other)? + 1,
             };
         }
         table.columns.insert(index, ColumnDefinition::clone(column));

@@ -15,12 +15,12 @@ pub(crate) fn tokens(script: &str) -> Result<Vec<TokenWithSpan>> {
     let tokenized =
         Tokenizer::new(&FlinkDialect, &comments::with_dashes(script)).tokenize_with_location_into_buf(&mut tokens);
     // A quote that only looks like one is why a text seems to have no end.
-    let tokens = settle(tokens)?;
+    let tokens = rewrite_tokens(tokens)?;
     tokenized.map_err(|TokenizerError { message, location }| invalid(location, lower_first(&message)))?;
     Ok(tokens)
 }
 
-fn settle(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
+fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
     if !tokens.iter().any(|token| matches!(token.token, Token::Char(_))) {
         return Ok(tokens);
     }

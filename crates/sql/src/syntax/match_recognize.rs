@@ -19,7 +19,7 @@ pub(crate) const WITHIN: &str = "$within";
 ///
 /// # Errors
 /// `UNSUPPORTED` for clauses that cannot be said otherwise.
-pub(super) fn settle(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
+pub(super) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWithSpan>> {
     if !tokens.iter().any(|token| is_word(token, "MATCH_RECOGNIZE")) {
         return Ok(tokens);
     }

@@ -24,7 +24,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
     let with_breaks = (!script.contains('\n')).then(|| script.replace('\r', "\n"));
     let script = with_breaks.as_deref().unwrap_or(script);
     let start = Location { line: 1, column: 1 };
-    let tokens = whole_table::written_out(match_recognize::settle(characters::tokens(script)?)?);
+    let tokens = whole_table::written_out(match_recognize::rewrite_tokens(characters::tokens(script)?)?);
     let mut length = 0;
     for token in &tokens {
         length = if token.token == Token::SemiColon { 0 } else { length + 1 };

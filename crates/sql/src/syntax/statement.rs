@@ -184,7 +184,7 @@ pub(super) enum Change {
     /// `ADD`, or `MODIFY`, of what a definition may have, with the places of columns.
     Items {
         items: Box<CreateTable>,
-        places: Vec<(String, Place)>,
+        places: Vec<(String, ColumnPosition)>,
         modify: bool,
     },
     RenameColumn(Ident, Ident),
@@ -195,7 +195,7 @@ pub(super) enum Change {
 
 /// Where a column is put.
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum ColumnPosition {
     First,
     After(Ident),
 }

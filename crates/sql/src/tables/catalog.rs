@@ -31,7 +31,7 @@ pub(crate) struct Broken {
 
 /// A statement that declares a table or view.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Written {
+pub(crate) struct DeclarationText {
     pub(crate) text: String,
     /// The same without secrets, for people.
     pub(crate) shown: String,
@@ -63,7 +63,7 @@ pub(crate) struct Catalog {
     /// Which database a name is in that names none.
     pub(crate) places: Places,
     /// The statements that declare tables and views; those of dropped ones too.
-    pub(crate) written: BTreeMap<String, Written>,
+    pub(crate) written: BTreeMap<String, DeclarationText>,
     /// Functions that were created, with their statements.
     pub(crate) functions: BTreeMap<String, String>,
     /// What the user is to be told about queries.

@@ -10,4 +10,4 @@ pub(crate) mod options;
 mod unavailable;
 mod upsert;
 
-pub(crate) use catalog::{Broken, Catalog, Entry, Written};
+pub(crate) use catalog::{Broken, Catalog, DeclarationText, Entry};

@@ -21,7 +21,7 @@ use crate::format::writer::TableWriter;
 use crate::snapshot::merge::{Source, TableReader};
 use crate::snapshot::runs::Run;
 use crate::snapshot::store::SnapshotStore;
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::arrow_error;
 
 /// The memory that the output takes: the batches of a block, their concatenation, and its encoding.
@@ -109,7 +109,7 @@ impl Compaction<'_> {
         let path = format!("{}{suffix}-{}{EXTENSION}", self.prefix, self.table);
         let mut writer = TableWriter::create(self.store, path, self.table, fields)?;
         let mut block = PendingBlock::default();
-        let mut held = Held::new(self.memory, 0);
+        let mut held = MemoryReservation::new(self.memory, 0);
         let mut held_bytes = 0;
         while let Some(batch) = first.take().or_else(|| reader.next()) {
             check_wanted(self.wanted)?;

@@ -94,14 +94,14 @@ pub struct CopyCounts {
 
 /// Where copies of a snapshot's files lie.
 #[derive(Clone, Debug)]
-struct Place {
+struct CopyLocation {
     job: String,
     /// The job's directory here.
     directory: PathBuf,
     snapshot: String,
 }
 
-impl Place {
+impl CopyLocation {
     fn path(&self, file: &str) -> PathBuf {
         below(&self.snapshot, file)
     }
@@ -234,15 +234,15 @@ impl LocalCopies {
     }
 
     /// A snapshot's directory is called after it, and lies in its job's.
-    fn place(&self, directory: &str) -> Option<Place> {
+    fn place(&self, directory: &str) -> Option<CopyLocation> {
         let root = self.root.as_ref()?;
         let path = Path::new(plain(directory));
         let (job, snapshot) = (path.parent()?.file_name()?.to_str()?, path.file_name()?.to_str()?);
-        Some(Place { job: job.to_owned(), directory: root.directory.join(job), snapshot: snapshot.to_owned() })
+        Some(CopyLocation { job: job.to_owned(), directory: root.directory.join(job), snapshot: snapshot.to_owned() })
     }
 
     /// Begins the copy of a file; none if there is no room, or the disk does not want it.
-    fn begin(self: &Arc<Self>, place: &Place, file: &str, at: BarrierId, from: &str) -> Option<Twin> {
+    fn begin(self: &Arc<Self>, place: &CopyLocation, file: &str, at: BarrierId, from: &str) -> Option<Twin> {
         let path = place.path(file);
         let to = place.directory.join(&path);
         if kept_bytes(&self.lock()) >= self.root.as_ref()?.bytes_max {
@@ -373,7 +373,7 @@ impl Drop for Twin {
 /// A snapshot's store, with copies beside it.
 struct Beside {
     store: Box<dyn SnapshotStore>,
-    place: Place,
+    place: CopyLocation,
     role: Role,
 }
 
@@ -488,5 +488,4 @@ impl StoredFile for Counted {
 }
 
 #[cfg(test)]
-#[path = "copies_tests.rs"]
 mod tests;

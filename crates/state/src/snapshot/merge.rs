@@ -450,7 +450,7 @@ impl Cursor {
                 "the block's rows are not in the order, or in the range, of hashes that they should be in",
             ));
         }
-        let batch = self.living(batch)?;
+        let batch = self.unexpired(batch)?;
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values().clone();
         let (identity, identities) = (self.identity.clone(), OnceLock::new());
         self.loaded = Some(Loaded { batch, hashes, position: 0, identity, identities, slot: None });
@@ -458,7 +458,7 @@ impl Cursor {
     }
 
     /// The rows in the range, but for those of segments that have gone.
-    fn living(&self, batch: RecordBatch) -> Result<RecordBatch> {
+    fn unexpired(&self, batch: RecordBatch) -> Result<RecordBatch> {
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
         let (first, last) = (hashes.first().copied().unwrap_or(0), hashes.last().copied().unwrap_or(0));
         let range = self.range;

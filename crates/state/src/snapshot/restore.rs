@@ -26,7 +26,7 @@ use crate::snapshot::copies::LocalCopies;
 use crate::snapshot::horizon::Horizon;
 use crate::snapshot::merge::{TableReader, table_names};
 use crate::snapshot::store::SnapshotStore;
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::arrow_error;
 
 /// Some rows of an operator's state.
@@ -41,7 +41,7 @@ pub struct RestoredRows {
     /// With these, all rows up to this hash have come, and no other; none: that is not so, or not known.
     pub completes: Option<u64>,
     /// Counts the batch that `rows` is a slice of, until its last slice is dropped.
-    _held: Option<Arc<Held>>,
+    _held: Option<Arc<MemoryReservation>>,
 }
 
 impl RestoredRows {
@@ -78,7 +78,7 @@ pub struct StateReader {
     /// The last hash of the stretch that is being read, and the table whose turn it is.
     stretch: Option<(u64, usize)>,
     /// What the tables' readers hold.
-    held: Held,
+    held: MemoryReservation,
 }
 
 struct Table {
@@ -92,7 +92,7 @@ struct Table {
 /// Rows of a batch, which is counted once for all of its slices.
 struct Slice {
     rows: RecordBatch,
-    held: Arc<Held>,
+    held: Arc<MemoryReservation>,
 }
 
 impl Table {
@@ -100,7 +100,7 @@ impl Table {
     fn peek(&mut self) -> Result<Option<&RecordBatch>> {
         if self.rows.is_none() {
             self.rows = self.reader.next().transpose()?.map(|rows| {
-                let held = Arc::new(Held::new(&self.memory, batch_bytes([&rows])));
+                let held = Arc::new(MemoryReservation::new(&self.memory, batch_bytes([&rows])));
                 Slice { rows, held }
             });
         }
@@ -143,7 +143,7 @@ impl StateReader {
             let memory = Memory::clone(memory);
             tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None, memory }));
         }
-        let (horizon, held) = (Horizon::restored(subtasks, range), Held::new(memory, 0));
+        let (horizon, held) = (Horizon::restored(subtasks, range), MemoryReservation::new(memory, 0));
         Ok(Self { horizon, tables, stretch: None, held })
     }
 

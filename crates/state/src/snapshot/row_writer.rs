@@ -15,10 +15,10 @@ use crate::format::block::BlockEncoder;
 use crate::format::file::{BLOCK_BYTES, HASH_COLUMN, check_wanted};
 use crate::format::writer::{TableWriter, segments_of};
 use crate::snapshot::gather::Gathered;
-use crate::snapshot::sort::{Part, Placed, Stretch, Takes, sort};
+use crate::snapshot::sort::{Placed, SortedBlock, Stretch, Takes, sort};
 use crate::snapshot::store::SnapshotStore;
 use crate::tables::frozen::{Gather, Show};
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::Values;
 
 /// Sorts the rows of a table that `list` shows, of which `all` says how they are, by their hashes and writes them to a file.
@@ -37,7 +37,7 @@ pub(crate) fn write_rows(
     let fields = std::iter::once(Field::new(HASH_COLUMN, DataType::UInt64, false));
     let fields = fields.chain(columns.iter().map(|(field, _)| field.clone())).collect();
     let width = columns.iter().map(|(field, _)| Gathered::width(field.data_type())).sum();
-    let held = || Held::new(memory, 0);
+    let held = || MemoryReservation::new(memory, 0);
     let mut rows = Rows {
         writer: TableWriter::create(store, path, table, fields)?,
         columns: columns.iter().map(|(_, gather)| Column { gather, values: Gathered::default() }).collect(),
@@ -68,9 +68,9 @@ struct Rows<'t> {
     width: usize,
     /// The rows of the longest stretch so far.
     places: usize,
-    sorting: Held,
-    gathered: Held,
-    block: Held,
+    sorting: MemoryReservation,
+    gathered: MemoryReservation,
+    block: MemoryReservation,
 }
 
 impl Takes for Rows<'_> {
@@ -91,7 +91,7 @@ impl Takes for Rows<'_> {
         Ok(())
     }
 
-    fn part(&mut self, part: Part<'_>) -> Result<()> {
+    fn part(&mut self, part: SortedBlock<'_>) -> Result<()> {
         // A part that is longer than a block becomes several of about equal length.
         let bytes: usize = self.lengths(part).sum();
         let most = bytes.div_ceil(bytes.div_ceil(BLOCK_BYTES).max(1));
@@ -119,7 +119,7 @@ impl Takes for Rows<'_> {
 
 impl Rows<'_> {
     /// What each row of a part takes in a block.
-    fn lengths<'a>(&'a self, part: Part<'a>) -> impl Iterator<Item = usize> + 'a {
+    fn lengths<'a>(&'a self, part: SortedBlock<'a>) -> impl Iterator<Item = usize> + 'a {
         let fixed = |column: &Column<'_>| column.gather.data_type().primitive_width().unwrap_or(size_of::<i32>());
         let fixed = size_of::<u64>() + self.columns.iter().map(fixed).sum::<usize>();
         let long: Vec<_> = self.columns.iter().map(|column| &column.values.bytes).filter(|of| !of.is_empty()).collect();
@@ -129,7 +129,7 @@ impl Rows<'_> {
         })
     }
 
-    fn write(&mut self, part: Part<'_>, rows: Range<usize>) -> Result<()> {
+    fn write(&mut self, part: SortedBlock<'_>, rows: Range<usize>) -> Result<()> {
         let (hashes, order) = (&part.hashes[rows.clone()], &part.order[rows]);
         let (Some(&first), Some(&last)) = (hashes.first(), hashes.last()) else { return Ok(()) };
         let encoder = self.writer.encoder();

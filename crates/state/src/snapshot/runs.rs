@@ -232,7 +232,7 @@ impl<'a> Writer<'a> {
     }
 
     fn write_table(&mut self, mut table: FrozenTable, before: Vec<Run>) -> Result<Vec<Run>> {
-        let mut runs = living(before, table.live_from);
+        let mut runs = unexpired(before, table.live_from);
         if let Some(TableChanges { live, rows, gone }) = table.changes.take().filter(|_| !runs.is_empty()) {
             let changed = survey(&rows);
             let gone = gone.map(|gone| (survey(&gone.rows), gone));
@@ -311,7 +311,7 @@ impl<'a> Writer<'a> {
 }
 
 /// The runs without those of which everything has gone, if rows of lower segments than `live_from` have.
-fn living(runs: Vec<Run>, live_from: Option<i64>) -> Vec<Run> {
+fn unexpired(runs: Vec<Run>, live_from: Option<i64>) -> Vec<Run> {
     let Some(live_from) = live_from else { return runs };
     let cut = |mut file: StateFile| {
         if let Some(segments) = file.segments {
@@ -396,9 +396,9 @@ mod tests {
             let file = StateFile { segments: Some(Segments { first, last }), ..StateFile::default() };
             Run { level: 0, gone: None, rows: Some(file) }
         };
-        let left = living(vec![of(0, 10), of(5, 20), of(20, 30)], Some(20));
+        let left = unexpired(vec![of(0, 10), of(5, 20), of(20, 30)], Some(20));
         let left: Vec<_> = left.iter().filter_map(|run| run.rows.as_ref()).map(|file| file.live_from).collect();
         assert_eq!(left, [Some(20), None]);
-        assert_eq!(living(vec![of(0, 10)], None).len(), 1);
+        assert_eq!(unexpired(vec![of(0, 10)], None).len(), 1);
     }
 }

@@ -70,7 +70,7 @@ pub(crate) struct Placed<'a> {
 
 /// Some of the places of a stretch, one block at most.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Part<'a> {
+pub(crate) struct SortedBlock<'a> {
     /// The place that others are counted from.
     pub(crate) from: usize,
     /// Hashes in ascending order, …
@@ -93,7 +93,7 @@ pub(crate) trait Takes {
     fn stretch(&mut self, rows: Placed<'_>) -> Result<()>;
 
     /// The next rows.
-    fn part(&mut self, part: Part<'_>) -> Result<()>;
+    fn part(&mut self, part: SortedBlock<'_>) -> Result<()>;
 }
 
 /// The range that the hashes of all rows lie in, and how many there are.
@@ -164,7 +164,7 @@ impl Sorting<'_> {
             let (hashes, order) = (&hashes[..rows.len()], &order[..rows.len()]);
             let taken = takes.stretch(Placed { rows, places: order });
             rows.clear();
-            taken.and_then(|()| takes.part(Part { from: 0, hashes, order }))
+            taken.and_then(|()| takes.part(SortedBlock { from: 0, hashes, order }))
         };
         (self.list)(&mut |shown| {
             for row in shown.iter().filter(|row| row.hash == stretch.first) {
@@ -227,7 +227,7 @@ impl Sorting<'_> {
                 hand_out_long(self.takes, from, hashes)?;
             } else {
                 let (hashes, order) = self.sorter.sort(hashes, *part);
-                self.takes.part(Part { from, hashes, order })?;
+                self.takes.part(SortedBlock { from, hashes, order })?;
             }
             from += part.rows;
         }
@@ -244,7 +244,7 @@ fn hand_out_long(takes: &mut dyn Takes, from: usize, hashes: &[u64]) -> Result<(
     for order in order.chunks(BLOCK_ROWS) {
         sorted.clear();
         sorted.extend(order.iter().map(|&row| hashes[row as usize]));
-        takes.part(Part { from, hashes: &sorted, order })?;
+        takes.part(SortedBlock { from, hashes: &sorted, order })?;
     }
     Ok(())
 }
@@ -417,5 +417,4 @@ fn sort_alike(keys: &mut [u64]) {
 }
 
 #[cfg(test)]
-#[path = "sort_tests.rs"]
 mod tests;

@@ -43,7 +43,7 @@ pub struct Evicted {
 }
 
 /// The rows of one table in a stretch.
-struct Part<'t> {
+struct EvictedRows<'t> {
     frozen: &'t FrozenTable,
     /// The table, and its number.
     table: (&'t Table, usize),
@@ -61,7 +61,7 @@ struct Part<'t> {
     columns: Vec<Gathered<'t>>,
 }
 
-impl Part<'_> {
+impl EvictedRows<'_> {
     /// Lists the first rows of `stretch` that follow the row `after`.
     fn list(&mut self, stretch: KeyRange, after: Option<HashedRow>) {
         self.rows.clear();
@@ -119,7 +119,7 @@ impl Part<'_> {
 
 /// Writes the entries of a run.
 pub(super) struct Eviction<'t> {
-    parts: Vec<Part<'t>>,
+    parts: Vec<EvictedRows<'t>>,
     /// Of all tables.
     pub(super) rows: usize,
 }
@@ -139,7 +139,7 @@ impl<'t> Eviction<'t> {
     /// Of tables with their numbers among those that are `known`.
     pub(super) fn new(tables: &[(&'t FrozenTable, usize)], known: &'t [Table]) -> Self {
         let rows: usize = tables.iter().map(|(frozen, _)| survey(&frozen.rows).rows).sum();
-        let part = |&(frozen, number): &(&'t FrozenTable, usize)| Part {
+        let part = |&(frozen, number): &(&'t FrozenTable, usize)| EvictedRows {
             frozen,
             table: (&known[number], number),
             stretch: KeyRange::FULL,
@@ -150,7 +150,7 @@ impl<'t> Eviction<'t> {
             gathered: 0..0,
             columns: frozen.columns.iter().map(|_| Gathered::default()).collect(),
         };
-        let mut parts: Vec<Part<'t>> = tables.iter().map(part).collect();
+        let mut parts: Vec<EvictedRows<'t>> = tables.iter().map(part).collect();
         // A large key is restored entry by entry.
         parts.sort_by_key(|part| restore_order(&part.frozen.name));
         Self { parts, rows }
@@ -163,7 +163,9 @@ impl<'t> Eviction<'t> {
             self.parts.iter_mut().for_each(|part| part.list(stretch, None));
             loop {
                 let replaced = marks.replaced.peek().copied().filter(|hash| *hash <= stretch.end());
-                let Some(hash) = self.parts.iter().filter_map(Part::next_hash).chain(replaced).min() else { break };
+                let Some(hash) = self.parts.iter().filter_map(EvictedRows::next_hash).chain(replaced).min() else {
+                    break;
+                };
                 rows.clear();
                 self.parts.iter_mut().for_each(|part| part.encode(hash, &mut marks.next_number, &mut rows));
                 let passed = marks.timers.iter().take_while(|timer| timer.hash < hash).count();

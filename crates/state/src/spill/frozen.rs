@@ -17,7 +17,7 @@ use super::run::{RunFile, Stamp};
 use crate::format::file::{BLOCK_ROWS, EXTENSION, delete_files};
 use crate::format::writer::TableWriter;
 use crate::snapshot::store::SnapshotStore;
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 
 /// Runs that stay on the disk as long as this does.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl FrozenSpill {
 
     fn write(&self, base: Option<Stamp>, has_rows: &dyn Fn(&str) -> bool, to: &mut Destination<'_>) -> Result<()> {
         // A block of each table as it grows, and as it is encoded.
-        let _held = Held::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
+        let _held = MemoryReservation::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
         let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
         let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
         let (store, prefix) = (to.store, to.prefix);

@@ -18,7 +18,7 @@ use crate::format::columns;
 use crate::format::file::{EXTENSION, check_wanted, delete_files};
 use crate::snapshot::merge::{TableReader, table_names};
 use crate::snapshot::store::{SnapshotStore, open_store};
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 use crate::tables::values::arrow_error;
 
 /// The tables that one operator has in a snapshot.
@@ -99,7 +99,7 @@ impl UnrestoredKeys {
         let source = open_store(&self.tables.directory)?;
         let reader = TableReader::open(source.as_ref(), &self.tables.parts, &file.table, self.range)?;
         let Some(mut reader) = reader else { return Ok(None) };
-        let mut held = Held::new(&self.memory, 0);
+        let mut held = MemoryReservation::new(&self.memory, 0);
         while let Some(batch) = reader.next() {
             check_wanted(wanted)?;
             held.count(reader.bytes());

@@ -17,16 +17,16 @@ pub(crate) const CHUNK_BYTES: usize = u16::MAX as usize;
 
 /// Where a value is.
 #[derive(Clone, Copy, Debug, Default)]
-struct Place {
+struct ValueLocation {
     chunk: u32,
     offset: u16,
     /// Values of [`CHUNK_BYTES`] and more have a chunk of their own, all of it.
     len: u16,
 }
 
-impl Cell for Place {}
+impl Cell for ValueLocation {}
 
-impl Place {
+impl ValueLocation {
     /// The value, in its chunk.
     #[inline]
     fn of(self, chunk: &[u8]) -> &[u8] {
@@ -65,7 +65,7 @@ pub(crate) struct Arena {
     vacant: Vec<usize>,
     /// The chunk that is appended to.
     open: usize,
-    places: Pages<Place>,
+    places: Pages<ValueLocation>,
     live: usize,
     dead: usize,
 }
@@ -131,7 +131,7 @@ impl Arena {
             return Ok(());
         }
         let (chunk, len) = (place.chunk as usize, self.get(slot).len());
-        *self.places.get_mut(slot) = Place::default();
+        *self.places.get_mut(slot) = ValueLocation::default();
         self.live -= len;
         self.dead += len;
         self.dead_in[chunk] += len;
@@ -143,13 +143,13 @@ impl Arena {
         if self.dead > bearable { self.compact() } else { Ok(()) }
     }
 
-    fn append(&mut self, value: &[u8]) -> Result<Place> {
+    fn append(&mut self, value: &[u8]) -> Result<ValueLocation> {
         self.append_with(value.len(), |chunk| chunk.extend_from_slice(value))
     }
 
-    fn append_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<Place> {
+    fn append_with(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) -> Result<ValueLocation> {
         if len == 0 {
-            return Ok(Place::default());
+            return Ok(ValueLocation::default());
         }
         let fits = self.chunks.get(self.open).is_some_and(|chunk| has_room(chunk, len));
         if !fits {
@@ -169,7 +169,7 @@ impl Arena {
         let chunk = u32::try_from(self.open).map_err(too_many)?;
         // What is longer than a chunk begins one, so that its offset is small too.
         let offset = extend(&mut self.chunks[self.open], len, write) as u16;
-        Ok(Place { chunk, offset, len: len.min(CHUNK_BYTES) as u16 })
+        Ok(ValueLocation { chunk, offset, len: len.min(CHUNK_BYTES) as u16 })
     }
 
     /// Gives up a chunk that no slot points into.
@@ -225,7 +225,7 @@ impl Arena {
 #[derive(Clone, Debug)]
 pub(crate) struct FrozenArena {
     chunks: Arc<Handles<u8>>,
-    places: FrozenPages<Place>,
+    places: FrozenPages<ValueLocation>,
 }
 
 impl FrozenArena {

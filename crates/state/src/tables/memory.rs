@@ -56,12 +56,12 @@ pub fn uncounted() -> Memory {
 
 /// Bytes that are held until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct MemoryReservation {
     memory: Memory,
     bytes: u64,
 }
 
-impl Held {
+impl MemoryReservation {
     pub(crate) fn new(memory: &Memory, bytes: usize) -> Self {
         memory.add(bytes as u64);
         Self { memory: Arc::clone(memory), bytes: bytes as u64 }
@@ -86,7 +86,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.memory.sub(self.bytes);
     }

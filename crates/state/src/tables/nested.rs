@@ -67,7 +67,7 @@ pub(crate) fn decode<'a>(data_type: &DataType, rows: impl Iterator<Item = Option
 ///
 /// # Errors
 /// As [`encode`].
-pub fn settled(array: &ArrayRef) -> Result<ArrayRef> {
+pub fn normalize_nested(array: &ArrayRef) -> Result<ArrayRef> {
     fn can_differ(data_type: &DataType) -> bool {
         match data_type {
             DataType::Struct(fields) => fields.iter().any(|field| can_differ(field.data_type())),

@@ -11,7 +11,7 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::tables::memory::{Held, Memory};
+use crate::tables::memory::{Memory, MemoryReservation};
 
 const PAGE_BITS: u32 = 12;
 /// Slots per page.
@@ -247,12 +247,12 @@ impl<T: Cell> Pages<T> {
 #[derive(Debug)]
 pub(crate) struct Handles<T: Cell> {
     pages: Vec<Arc<Lent<T>>>,
-    _held: Held,
+    _held: MemoryReservation,
 }
 
 impl<T: Cell> Handles<T> {
     pub(crate) fn new(pages: &mut [Page<T>], memory: &Memory) -> Self {
-        let held = Held::new(memory, pages.len() * size_of::<Arc<Lent<T>>>() + size_of::<Self>());
+        let held = MemoryReservation::new(memory, pages.len() * size_of::<Arc<Lent<T>>>() + size_of::<Self>());
         Self { pages: pages.iter_mut().map(|page| page.share(memory)).collect(), _held: held }
     }
 

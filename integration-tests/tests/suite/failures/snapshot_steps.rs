@@ -75,7 +75,7 @@ impl Steps {
     /// Waits until usage is what lies on storage, and nothing of a snapshot that failed is left in the store.
     async fn leaks_nothing(&self, step: &str, snapshot: &Value) {
         self.goes_on().await;
-        settles(&self.cluster).await;
+        stable_usage(&self.cluster).await;
         let id = snapshot["id"].as_str().expect("an id");
         let clean = async {
             while self.is_garbage(id) || (snapshot["state"] == "FAILED" && self.is_in_a_group(id)) {
@@ -201,7 +201,7 @@ async fn a_stop_that_is_asked_for_again_after_its_jobmanager_was_killed_finds_it
         job_in_state(&steps.cluster, &steps.job, state).await;
         let again = steps.cluster.weir_json(&stop);
         assert_eq!((&again["id"], &again["directory"]), (&found["id"], &found["directory"]), "{step}");
-        settles(&steps.cluster).await;
+        stable_usage(&steps.cluster).await;
         let restored = ["-p", "1", "-s", found["directory"].as_str().expect("a directory")];
         steps.job = submit(&steps.cluster, &totals_script("1 h"), &restored);
         steps.ends_exactly().await;

@@ -204,6 +204,6 @@ async fn any_jobmanager_may_go_at_any_time_while_clients_are_promised_things() {
         assert_eq!(shown["dimensions"]["savepoints"]["limit"], json!(limit), "{level}: {shown:#}");
     }
     ends_exactly_and_leaves_nothing(&cluster, &job, &rows).await;
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
     there_is_no_garbage(&cluster).await;
 }

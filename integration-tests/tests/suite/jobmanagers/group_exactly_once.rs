@@ -10,7 +10,7 @@ use weir_proto::pb::client::v1::{JobState, SubmitRequest};
 
 use crate::support::exactly_once::{each_once, exact_script, expected, nothing_undecided};
 use crate::support::jobmanagers::{asked, is_whole, leader};
-use crate::support::usage::settles;
+use crate::support::usage::stable_usage;
 use crate::support::{append, drain, goes_on, has_read, read, readings, submit};
 
 /// How often a JobManager is killed.
@@ -101,5 +101,5 @@ async fn any_of_three_jobmanagers_killed_in_a_loop_loses_doubles_and_leaks_nothi
             listed.as_array().expect("a list").iter().filter(|entry| entry["id"] == *promised).collect();
         assert!(found.len() == 1 && found[0]["state"] == "COMPLETED", "{promised} in {listed:#}");
     }
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }

@@ -284,7 +284,7 @@ async fn an_import_that_waits_ends_at_its_deadline_or_when_it_is_cancelled() {
     assert_eq!(cluster.weir(&["snapshots", "cancel", text(&in_flight, "id")]).code, 0);
     assert_eq!(asked.wait().expect("a child").code(), Some(18));
     cluster.thaw("tm-1");
-    assert_eq!(usage::settles(&cluster).await, 0);
+    assert_eq!(usage::stable_usage(&cluster).await, 0);
     assert_eq!(cluster.weir(&["snapshots", "import", &kept]).code, 0, "there is room now");
-    usage::settles(&cluster).await;
+    usage::stable_usage(&cluster).await;
 }

@@ -12,7 +12,7 @@ use weir_integration_tests::oracle::{fold, tumble};
 use weir_proto::pb::client::v1::JobState;
 
 use crate::support::leftovers::leaves_nothing;
-use crate::support::usage::settles;
+use crate::support::usage::stable_usage;
 use crate::support::{append, covering, drain, growing_script, has_read, of_sensors, read, submit};
 
 /// Takes a checkpoint; what it has written.
@@ -54,7 +54,7 @@ async fn the_bytes_of_a_checkpoint_follow_what_has_changed() {
     let savepoint = cluster.weir_json(&["savepoint", &job]);
     assert!(files(&savepoint).iter().all(|path| !path.contains('/')), "{:?}", files(&savepoint));
     assert!(savepoint["bytes"].as_u64().expect("bytes") * 2 > whole_bytes);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 
     // Every command reads the merged view, which is that of the savepoint.
     let id = increment["id"].as_str().expect("an id");
@@ -80,7 +80,7 @@ async fn the_bytes_of_a_checkpoint_follow_what_has_changed() {
     drain(&cluster, &job).await;
     assert_eq!(fold(&read(&cluster, "test/out"), "sensor"), tumble(&rows, "sensor", "at", "reading", 86_400_000));
     leaves_nothing(&cluster).await;
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,7 +125,7 @@ async fn a_job_killed_between_incremental_checkpoints_and_rescaled_from_one_give
     let written = fold(&read(&cluster, "test/rescaled"), "sensor");
     assert_eq!(written, tumble(&rows, "sensor", "at", "reading", 86_400_000));
     leaves_nothing(&cluster).await;
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +136,7 @@ async fn a_jobmanager_killed_while_shared_files_are_deleted_and_released_leaks_n
     covering(&cluster, &job, 500).await;
     let mut rows = 500;
     for step in ["delete.entry", "delete.shared"] {
-        settles(&cluster).await;
+        stable_usage(&cluster).await;
         let reached = cluster.path(step);
         cluster.terminate("jobmanager");
         cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("{step}={reached}"))]);
@@ -154,10 +154,10 @@ async fn a_jobmanager_killed_while_shared_files_are_deleted_and_released_leaks_n
         assert_eq!(std::fs::read_to_string(&reached).expect(step), step, "it was reached");
         cluster.restart("jobmanager");
         covering(&cluster, &job, rows).await;
-        settles(&cluster).await;
+        stable_usage(&cluster).await;
     }
     cluster.weir_json(&["cancel", &job]);
     job_in_state(&cluster, &job, JobState::Cancelled).await;
     leaves_nothing(&cluster).await;
-    assert_eq!(settles(&cluster).await, 0);
+    assert_eq!(stable_usage(&cluster).await, 0);
 }

@@ -99,11 +99,11 @@ async fn a_limit_that_is_lowered_during_an_upload_ends_the_snapshot_and_not_the_
     let facts = &failed["failure"]["facts"];
     assert_eq!((&facts["level"], &facts["dimension"]), (&json!("owner:default"), &json!("bytes")));
     assert_eq!(facts["limit"], 1024);
-    assert_eq!(settles(&cluster).await, 0, "all of its files are gone");
+    assert_eq!(stable_usage(&cluster).await, 0, "all of its files are gone");
     assert_eq!(attempt(&cluster, &job), 1, "the job has not noticed");
     set(&cluster, &["owner:default", "--remove"]);
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0);
-    assert!(settles(&cluster).await > 0);
+    assert!(stable_usage(&cluster).await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -130,7 +130,7 @@ async fn savepoints_keep_their_distance_and_old_ones_keep_new_ones_out() {
     assert_eq!(deleted.code, 0, "the job would restart from its checkpoint: {}", deleted.stderr);
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0);
     assert_eq!(attempt(&cluster, &job), 1);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +146,7 @@ async fn retained_checkpoints_are_limited_after_those_that_a_new_one_supersedes(
     for _ in 0..3 {
         cluster.weir_json(&["checkpoint", &job]);
     }
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
     let usage = cluster.weir_json(&["quota", "show", "cluster"]);
     assert_eq!(usage["dimensions"]["retained_checkpoints"]["used"], 1);
 
@@ -177,7 +177,7 @@ async fn a_cancelled_checkpoint_is_no_failure_of_a_job_that_tolerates_none() {
     assert_eq!(cluster.weir(&["snapshots", "cancel", text(&snapshot, "id")]).code, 0);
     assert_eq!(asked.wait().expect("a child").code(), Some(18), "the code of CANCELLED");
     cluster.thaw("tm-2");
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
     assert_eq!(attempt(&cluster, &job), 1, "it was not restarted");
 
     // A checkpoint that fails of itself is one.
@@ -188,7 +188,7 @@ async fn a_cancelled_checkpoint_is_no_failure_of_a_job_that_tolerates_none() {
         detail.summary.as_ref().is_some_and(|job| job.attempt > 1 && job.state() == JobState::Running)
     })
     .await;
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -39,9 +39,9 @@ async fn a_refusal_is_one_error_on_the_command_line_over_http_and_in_every_log()
         assert_eq!(body["error"]["facts"]["dimension"], dimension);
         assert_eq!(cluster.weir(&["quota", "set", "cluster", "--remove"]).code, 0);
     }
-    assert_eq!(settles(&cluster).await, 0);
+    assert_eq!(stable_usage(&cluster).await, 0);
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0, "the job goes on");
-    assert!(settles(&cluster).await > 0);
+    assert!(stable_usage(&cluster).await > 0);
     assert_eq!(cluster.weir(&["quota", "set", "job:totals", "--minimum-interval", "1h"]).code, 0);
     let name = cluster.weir_json(&["job", "show", &job])["job"]["name"].as_str().expect("a name").to_owned();
     let level = format!("job:{name}");
@@ -119,12 +119,12 @@ async fn a_cancelled_savepoint_leaves_nothing_and_its_job_goes_on() {
     assert_eq!(failed["failure"]["code"], "CANCELLED");
     assert_eq!(asked.wait().expect("a child").code(), Some(18), "the code of CANCELLED");
     cluster.thaw("tm-2");
-    assert_eq!(settles(&cluster).await, 0);
+    assert_eq!(stable_usage(&cluster).await, 0);
     let again = cluster.weir(&["savepoint", &job, "--request-id", "mine"]);
     assert_eq!(again.code, 18, "the request finds its snapshot again: {}", again.stderr);
     assert_eq!(cluster.weir(&["snapshots", "cancel", id]).code, 8, "it is over");
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -140,7 +140,7 @@ async fn a_client_that_goes_away_aborts_nothing_and_finds_its_savepoint_again() 
     let found = cluster.weir_json(&["savepoint", &job, "--request-id", "mine"]);
     assert_eq!((&found["id"], &found["state"]), (&snapshot["id"], &json!("COMPLETED")));
     assert_eq!(listed(&cluster).len(), 1);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,7 +161,7 @@ async fn snapshots_beyond_the_limit_in_flight_wait_in_a_visible_queue() {
     cluster.thaw("tm-2");
     assert_eq!(first.wait().expect("a child").code(), Some(0));
     assert_eq!(second.wait().expect("a child").code(), Some(0));
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -179,10 +179,10 @@ async fn a_jobmanager_killed_during_a_snapshot_leaks_nothing() {
     cluster.restart("jobmanager");
     let failed = listed_as(&cluster, "FAILED").await;
     assert_eq!(failed["failure"]["code"], "UNAVAILABLE");
-    assert_eq!(settles(&cluster).await, 0);
+    assert_eq!(stable_usage(&cluster).await, 0);
     job_in_state(&cluster, &job, pb::JobState::Running).await;
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -194,11 +194,11 @@ async fn a_task_manager_killed_during_a_snapshot_leaks_nothing() {
     listed_as(&cluster, "IN_PROGRESS").await;
     cluster.kill("tm-2");
     assert_ne!(asked.wait().expect("a child").code(), Some(0));
-    assert_eq!(settles(&cluster).await, 0);
+    assert_eq!(stable_usage(&cluster).await, 0);
     cluster.restart("tm-2");
     runs_after(&cluster, &job, 1).await;
     assert_eq!(cluster.weir(&["savepoint", &job]).code, 0);
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
 }
 
 /// Numbers that look random and are the same for the same seed.
@@ -286,10 +286,10 @@ async fn snapshots_broken_off_at_random_leave_usage_equal_to_storage() {
             assert_eq!(cluster.weir(&["quota", "set", "cluster", "--remove"]).code, 0);
         }
         if round % 20 == 19 {
-            settles(&cluster).await;
+            stable_usage(&cluster).await;
         }
     }
-    let bytes = settles(&cluster).await;
+    let bytes = stable_usage(&cluster).await;
     println!("{count} snapshots, outcomes {outcomes:?}, {bytes} bytes used and on storage");
     job_in_state(&cluster, &job, pb::JobState::Running).await;
 }

@@ -41,7 +41,7 @@ async fn quotas_policies_and_the_catalogue_print_what_their_transcripts_say() {
     transcripts.replay(&cluster, "cancel");
     assert_eq!(first.wait().expect("a child").code(), Some(18), "the code of CANCELLED");
     cluster.thaw("tm-1");
-    settles(&cluster).await;
+    stable_usage(&cluster).await;
     transcripts.replay(&cluster, "cancelled");
 
     append(&cluster, "test/in", &readings(1_000, 1_000));

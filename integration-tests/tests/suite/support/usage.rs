@@ -50,7 +50,7 @@ pub(crate) fn used(cluster: &Cluster) -> (u64, u64) {
 }
 
 /// Waits until nothing is under way and usage is what lies on storage, byte for byte.
-pub(crate) async fn settles(cluster: &Cluster) -> u64 {
+pub(crate) async fn stable_usage(cluster: &Cluster) -> u64 {
     let settled = async {
         loop {
             let (before, (bytes, in_flight), after) = (on_storage(cluster), used(cluster), on_storage(cluster));

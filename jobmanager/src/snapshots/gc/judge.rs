@@ -16,7 +16,7 @@ use super::shared_files::{JobDirectory, KnownShared, strays};
 
 /// What is there.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct Inventory {
     pub(super) groups: Vec<GroupInfo>,
     pub(super) pins: Vec<(StreamName, PinHolder)>,
     /// Directories of checkpoints: `<root>/<job>/<snapshot>`.
@@ -29,7 +29,7 @@ pub(super) struct Found {
 
 /// What the metadata names.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct References {
     /// All jobs; true: it has ended.
     pub(super) jobs: BTreeMap<JobId, bool>,
     /// Snapshots that are under way, complete, or being removed.
@@ -60,7 +60,7 @@ pub(super) enum Garbage {
     Empty(PathBuf),
 }
 
-impl Known {
+impl References {
     pub(super) fn of(state: &State) -> Self {
         let entries = || state.snapshots.values();
         let failed = |entry: &&SnapshotEntry| entry.state == SnapshotState::Failed;
@@ -146,7 +146,7 @@ impl fmt::Display for Garbage {
 }
 
 /// Decides what nobody needs.
-pub(super) fn garbage(found: &Found, known: &Known) -> Vec<Garbage> {
+pub(super) fn garbage(found: &Inventory, known: &References) -> Vec<Garbage> {
     let is_needed = |snapshot: &SnapshotId| known.kept.contains(snapshot);
     let mut garbage = Vec::new();
     for group in &found.groups {
@@ -235,8 +235,8 @@ mod tests {
         }
     }
 
-    fn known() -> Known {
-        Known {
+    fn known() -> References {
+        References {
             jobs: BTreeMap::from([(job("aaaaaaaa1"), false), (job("bbbbbbbb1"), true)]),
             kept: ["chk-aaaaaaaa-3", "sp-aaaaaaaa-4", "sp-aaaaaaaa-5", "sp-bbbbbbbb-2"].map(snapshot).into(),
             savepoints: ["sp-aaaaaaaa-4", "sp-bbbbbbbb-2"].map(snapshot).into(),
@@ -266,7 +266,7 @@ mod tests {
         let ended = group("bbbbbbbb1", &[("sp-bbbbbbbb-2", Completed)]);
         let strange = group("cccccccc1", &[("chk-cccccccc-1", Outstanding)]);
         let of_ended = ended.name.clone();
-        let found = Found { groups: vec![running, ended, strange], ..Found::default() };
+        let found = Inventory { groups: vec![running, ended, strange], ..Inventory::default() };
         let checkpoint = |id, state| Garbage::GroupCheckpoint(name.clone(), job("aaaaaaaa1"), snapshot(id), state);
         assert_eq!(
             garbage(&found, &known()),
@@ -284,7 +284,7 @@ mod tests {
         let stream: StreamName = "s/t".parse().unwrap();
         let pin = |holder: &str| (stream.clone(), PinHolder::new(holder).unwrap());
         let directory = |of: &str, id: &str| (job(of), snapshot(id), PathBuf::from(format!("/snapshots/{of}/{id}")));
-        let found = Found {
+        let found = Inventory {
             pins: [
                 "aaaaaaaa1",
                 "bbbbbbbb1",
@@ -306,7 +306,7 @@ mod tests {
             savepoints: ["aaaaaaaa-9", "aaaaaaaa-8", "cccccccc-1", "bbbbbbbb-2"]
                 .map(|rest| (snapshot(&format!("sp-{rest}")), PathBuf::from(format!("/savepoints/savepoint-{rest}"))))
                 .into(),
-            ..Found::default()
+            ..Inventory::default()
         };
         let savepoint = |rest: &str| {
             Garbage::Savepoint(snapshot(&format!("sp-{rest}")), PathBuf::from(format!("/savepoints/savepoint-{rest}")))

@@ -27,7 +27,7 @@ use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::snapshots::storage;
-use judge::{Found, Garbage, Known};
+use judge::{Garbage, Inventory, References};
 
 /// How often it looks without being asked.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -147,7 +147,7 @@ impl Collector {
     async fn kept_because(
         &self,
         garbage: &Garbage,
-        known: &Known,
+        known: &References,
         older_than: Duration,
     ) -> Result<(Option<u64>, Option<String>)> {
         let Some(path) = garbage.directory() else { return Ok((None, None)) };
@@ -176,13 +176,13 @@ impl Collector {
     }
 
     /// What nobody needs, and what the metadata named when that was decided.
-    async fn look(&self) -> Result<(Vec<Garbage>, Known)> {
+    async fn look(&self) -> Result<(Vec<Garbage>, References)> {
         let found = self.found().await?;
-        let known = self.node.read_committed(|machine| Known::of(&machine.0)).await?;
+        let known = self.node.read_committed(|machine| References::of(&machine.0)).await?;
         Ok((judge::garbage(&found, &known), known))
     }
 
-    async fn found(&self) -> Result<Found> {
+    async fn found(&self) -> Result<Inventory> {
         let roots = (PathBuf::from(&self.checkpoint_root), PathBuf::from(&self.savepoint_root));
         let (jobs, checkpoints, savepoints) = storage::blocking(move || {
             let jobs = shared_files::job_directories(&roots.0);
@@ -194,7 +194,7 @@ impl Collector {
             sources.filter_map(|source| Some(source.group.as_ref()?.stream.clone())).collect()
         });
         if streams.is_empty() {
-            return Ok(Found { checkpoints, savepoints, jobs, ..Found::default() });
+            return Ok(Inventory { checkpoints, savepoints, jobs, ..Inventory::default() });
         }
         let groups = self.store.list_groups(None).await?;
         let mut pins = Vec::new();
@@ -206,7 +206,7 @@ impl Collector {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Found { groups, pins, checkpoints, savepoints, jobs })
+        Ok(Inventory { groups, pins, checkpoints, savepoints, jobs })
     }
 
     /// Whether anything was removed.

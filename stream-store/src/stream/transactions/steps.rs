@@ -58,9 +58,9 @@ impl StreamState {
     /// Waits for what is under way, and makes sure that the log has all of a transaction.
     fn make_durable(&self, id: &TransactionId, number: TransactionNumber, ends: &StreamCut) -> Result<()> {
         for partition in self.open_partitions() {
-            partition.settle();
+            partition.wait_for_appends();
             if partition.undecided().0.contains_key(&number) {
-                partition.settle_durably()?;
+                partition.wait_for_appends_and_sync()?;
             }
         }
         for (partition, end) in &ends.0 {
@@ -114,7 +114,7 @@ impl StreamState {
         if let Some(below) = decision.below {
             // Nothing of lower epochs is begun or prepared from here on.
             self.fences.raise(family, below, now)?;
-            self.open_partitions().for_each(|partition| partition.settle());
+            self.open_partitions().for_each(|partition| partition.wait_for_appends());
         }
         let decided = self.transactions.change(|ledger| Ok(ledger.decide(decision)))?;
         let done = FamilyDecided { committed: decided.committed.len() as u64, aborted: decided.aborted.len() as u64 };
@@ -143,12 +143,12 @@ impl StreamState {
     /// Aborts what older incarnations of the producers that `name` covers have open.
     pub(crate) fn abort_fenced(&self, name: &ProducerId, epoch: Epoch, now: Millis) -> Result<()> {
         self.transactions.change(|ledger| Ok(((), ledger.fence(name, epoch))))?;
-        self.settle_transactions(now)
+        self.write_missing_markers(now)
     }
 
     /// Forgets outcomes; see [`crate::Store::acknowledge_transactions`].
     pub(crate) fn acknowledge_transactions(&self, ids: &[TransactionId], now: Millis) -> Result<()> {
-        self.settle_transactions(now)?;
+        self.write_missing_markers(now)?;
         self.transactions.change(|ledger| {
             for known in ids.iter().filter_map(|id| ledger.by_id(id)) {
                 self.check_marked(known)?;
@@ -171,7 +171,7 @@ impl StreamState {
 
     /// Writes the markers that are missing: a crash came between a decision and them, or a disk was full. A partition that
     /// takes none keeps no other from them.
-    pub(crate) fn settle_transactions(&self, now: Millis) -> Result<()> {
+    pub(crate) fn write_missing_markers(&self, now: Millis) -> Result<()> {
         let mut outcome = Ok(());
         for partition in self.open_partitions() {
             let (undecided, has_gaps) = partition.undecided();
@@ -198,7 +198,7 @@ impl StreamState {
     /// Looks after leases, missing markers and the positions of producers.
     pub(crate) fn maintain_transactions(&self, now: Millis, standstill_ms: u64) -> Result<()> {
         let expired = self.transactions.expire(now, standstill_ms);
-        expired.and(self.settle_transactions(now)).and(self.forget_positions(now))
+        expired.and(self.write_missing_markers(now)).and(self.forget_positions(now))
     }
 
     /// Forgets the positions that are not kept any longer, as far as every partition knows those outcomes.
@@ -263,7 +263,7 @@ impl StreamState {
 
     /// At opening: what a crash left to do. Whatever fails is tried again at every round of maintenance.
     pub(crate) fn resume_transactions(&self, now: Millis) {
-        if let Err(error) = self.settle_transactions(now) {
+        if let Err(error) = self.write_missing_markers(now) {
             warn!(stream = %self.name, %error, "outcomes of transactions could not be written yet");
         }
     }

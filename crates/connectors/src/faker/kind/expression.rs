@@ -20,16 +20,16 @@ const OPEN_REPEATS_MAX: u32 = 10;
 
 /// Makes texts.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Expression(Vec<Part>);
+pub struct Expression(Vec<PatternElement>);
 
 #[derive(Clone, Debug, PartialEq)]
-enum Part {
+enum PatternElement {
     Text(String),
     Class(Vec<char>),
     /// One of these.
-    Choice(Vec<Vec<Part>>),
+    Choice(Vec<Vec<PatternElement>>),
     /// So many times, both included.
-    Repeated(Box<Part>, u32, u32),
+    Repeated(Box<PatternElement>, u32, u32),
     /// From the first to below the second.
     Integer(i64, i64),
     Fraction {
@@ -60,7 +60,7 @@ impl Expression {
         let mut parts = Vec::new();
         for piece in pieces(text)? {
             match piece {
-                Piece::Text(text) => parts.push(Part::Text(text.to_owned())),
+                Piece::Text(text) => parts.push(PatternElement::Text(text.to_owned())),
                 Piece::Call(call) => parts.extend(made_by(&call)?),
             }
         }
@@ -126,26 +126,26 @@ impl Call {
     }
 }
 
-fn made_by(call: &Call) -> Result<Vec<Part>> {
+fn made_by(call: &Call) -> Result<Vec<PatternElement>> {
     let arguments: Vec<&str> = call.arguments.iter().map(String::as_str).collect();
     match (call.name.as_str(), arguments.as_slice()) {
         ("regexify", [pattern]) => pattern_of(pattern),
-        ("options.option", [_, ..]) => {
-            Ok(vec![Part::Choice(arguments.iter().map(|text| vec![Part::Text((*text).to_owned())]).collect())])
-        }
+        ("options.option", [_, ..]) => Ok(vec![PatternElement::Choice(
+            arguments.iter().map(|text| vec![PatternElement::Text((*text).to_owned())]).collect(),
+        )]),
         ("number.numberbetween", [_, _]) => {
             let (min, max): (i64, i64) = (call.number(0)?, call.number(1)?);
             if min > max {
                 return Err(invalid(format!("'{}' has its greater number first", call.name)));
             }
-            Ok(vec![Part::Integer(min, max)])
+            Ok(vec![PatternElement::Integer(min, max)])
         }
         ("number.randomdouble", [_, _, _]) => {
             let (digits, min, max): (usize, f64, f64) = (call.number(0)?, call.number(1)?, call.number(2)?);
             if digits > 17 || !(min <= max && min.is_finite() && max.is_finite()) {
                 return Err(invalid(format!("'{}' takes up to 17 digits, and the smaller number first", call.name)));
             }
-            Ok(vec![Part::Fraction { digits, min, max }])
+            Ok(vec![PatternElement::Fraction { digits, min, max }])
         }
         ("numerify", [template]) => Ok(from_template(template, Some('0'..='9'), None)),
         ("letterify", [template]) => Ok(from_template(template, None, Some('a'..='z'))),
@@ -154,14 +154,18 @@ fn made_by(call: &Call) -> Result<Vec<Part>> {
         ("bothify", [template, "true"]) => Ok(from_template(template, Some('0'..='9'), Some('A'..='Z'))),
         ("number.digits", [_]) => pattern_of(&format!("\\d{{{}}}", call.number::<u32>(0)?)),
         ("lorem.characters", [_]) => pattern_of(&format!("[a-z0-9]{{{}}}", call.number::<u32>(0)?)),
-        ("number.randomnumber", [_] | [_, "false"]) => Ok(vec![Part::Integer(0, power_of_ten(call, 0)?)]),
-        ("number.randomnumber", [_, "true"]) => Ok(vec![Part::Integer(power_of_ten(call, 1)?, power_of_ten(call, 0)?)]),
-        ("random.nextint" | "random.nextlong", [_]) => Ok(vec![Part::Integer(0, call.number::<i64>(0)?.max(0))]),
+        ("number.randomnumber", [_] | [_, "false"]) => Ok(vec![PatternElement::Integer(0, power_of_ten(call, 0)?)]),
+        ("number.randomnumber", [_, "true"]) => {
+            Ok(vec![PatternElement::Integer(power_of_ten(call, 1)?, power_of_ten(call, 0)?)])
+        }
+        ("random.nextint" | "random.nextlong", [_]) => {
+            Ok(vec![PatternElement::Integer(0, call.number::<i64>(0)?.max(0))])
+        }
         ("random.nextint" | "random.nextlong", [_, _]) => {
             let min: i64 = call.number(0)?;
             // Unlike in `number.numberBetween`, the greater number is included.
             match call.number::<i64>(1)?.checked_add(1).filter(|end| min < *end) {
-                Some(end) => Ok(vec![Part::Integer(min, end)]),
+                Some(end) => Ok(vec![PatternElement::Integer(min, end)]),
                 None => {
                     Err(invalid(format!("'{}' takes the smaller number first, and both below 2^63 - 1", call.name)))
                 }
@@ -174,8 +178,8 @@ fn made_by(call: &Call) -> Result<Vec<Part>> {
         ("lorem.sentence", [_]) => {
             let word = Expression::parse(" #{lorem.word}")?.0;
             let more = call.number::<u32>(0)?.saturating_sub(1);
-            let words = Part::Repeated(Box::new(Part::Choice(vec![word])), more, more);
-            Ok(vec![Part::Text("Lorem".to_owned()), words, Part::Text(".".to_owned())])
+            let words = PatternElement::Repeated(Box::new(PatternElement::Choice(vec![word])), more, more);
+            Ok(vec![PatternElement::Text("Lorem".to_owned()), words, PatternElement::Text(".".to_owned())])
         }
         ("commerce.price", [min, max]) => {
             let arguments = ["2", min, max].map(str::to_owned).into();
@@ -200,19 +204,19 @@ fn from_template(
     template: &str,
     digits: Option<RangeInclusive<char>>,
     letters: Option<RangeInclusive<char>>,
-) -> Vec<Part> {
+) -> Vec<PatternElement> {
     let part = |character: char| match (character, &digits, &letters) {
-        ('#', Some(class), _) | ('?', _, Some(class)) => Part::Class(class.clone().collect()),
-        _ => Part::Text(character.into()),
+        ('#', Some(class), _) | ('?', _, Some(class)) => PatternElement::Class(class.clone().collect()),
+        _ => PatternElement::Text(character.into()),
     };
     template.chars().map(part).collect()
 }
 
 /// Any digit for a digit and any letter of the same case for a letter; other characters stand for themselves.
-fn of_same_class(example: char) -> Part {
+fn of_same_class(example: char) -> PatternElement {
     match ['0'..='9', 'a'..='z', 'A'..='Z'].into_iter().find(|class| class.contains(&example)) {
-        Some(class) => Part::Class(class.collect()),
-        None => Part::Text(example.into()),
+        Some(class) => PatternElement::Class(class.collect()),
+        None => PatternElement::Text(example.into()),
     }
 }
 
@@ -225,7 +229,7 @@ fn unknown(name: &str) -> Error {
 }
 
 /// A regular expression.
-fn pattern_of(pattern: &str) -> Result<Vec<Part>> {
+fn pattern_of(pattern: &str) -> Result<Vec<PatternElement>> {
     let mut rest = pattern.chars();
     let choices = alternatives(&mut rest, DEPTH_MAX)?;
     match rest.next() {
@@ -235,7 +239,7 @@ fn pattern_of(pattern: &str) -> Result<Vec<Part>> {
 }
 
 /// Up to the end of the group, or of the pattern.
-fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<Part>> {
+fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<PatternElement>> {
     let Some(below) = depth.checked_sub(1) else { return Err(invalid("the pattern has groups too deep")) };
     let (mut done, mut parts) = (Vec::new(), Vec::new());
     loop {
@@ -251,15 +255,15 @@ fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<Part>> {
                 if ahead.next() != Some(')') {
                     return Err(invalid("the pattern has a '(' without its ')'"));
                 }
-                parts.push(Part::Choice(vec![group]));
+                parts.push(PatternElement::Choice(vec![group]));
             }
-            Some('[') => parts.push(Part::Class(class(&mut ahead)?)),
+            Some('[') => parts.push(PatternElement::Class(class(&mut ahead)?)),
             Some('\\') => parts.push(escaped(ahead.next())?),
             Some('{') => repeat(&mut parts, counts(&mut ahead)?)?,
             Some('?') => repeat(&mut parts, (0, 1))?,
             Some('*') => repeat(&mut parts, (0, OPEN_REPEATS_MAX))?,
             Some('+') => repeat(&mut parts, (1, OPEN_REPEATS_MAX))?,
-            Some(character) => parts.push(Part::Text(character.into())),
+            Some(character) => parts.push(PatternElement::Text(character.into())),
         }
         *rest = ahead;
     }
@@ -267,20 +271,20 @@ fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<Part>> {
         return Ok(parts);
     }
     done.push(parts);
-    Ok(vec![Part::Choice(done)])
+    Ok(vec![PatternElement::Choice(done)])
 }
 
-fn escaped(character: Option<char>) -> Result<Part> {
+fn escaped(character: Option<char>) -> Result<PatternElement> {
     Ok(match character {
-        Some('d') => Part::Class(('0'..='9').collect()),
-        Some('s') => Part::Class(vec![' ']),
-        Some('w') => Part::Class(('0'..='9').chain('A'..='Z').chain('a'..='z').chain(['_']).collect()),
+        Some('d') => PatternElement::Class(('0'..='9').collect()),
+        Some('s') => PatternElement::Class(vec![' ']),
+        Some('w') => PatternElement::Class(('0'..='9').chain('A'..='Z').chain('a'..='z').chain(['_']).collect()),
         Some(character) if character.is_ascii_alphanumeric() => {
             return Err(
                 invalid(format!("'\\{character}' in a pattern is not known")).with_hint("There are \\d, \\s and \\w.")
             );
         }
-        Some(character) => Part::Text(character.into()),
+        Some(character) => PatternElement::Text(character.into()),
         None => return Err(invalid("a pattern ends with a '\\'")),
     })
 }
@@ -297,11 +301,11 @@ fn class(rest: &mut Chars<'_>) -> Result<Vec<char>> {
             None => return Err(invalid("the pattern has a '[' without its ']'")),
             Some(']') => break,
             Some('\\') => match escaped(rest.next())? {
-                Part::Class(several) => {
+                PatternElement::Class(several) => {
                     characters.extend(several);
                     continue;
                 }
-                Part::Text(one) => one.chars().next(),
+                PatternElement::Text(one) => one.chars().next(),
                 _ => None,
             },
             character => character,
@@ -338,21 +342,23 @@ fn counts(rest: &mut Chars<'_>) -> Result<(u32, u32)> {
     Ok(counts)
 }
 
-fn repeat(parts: &mut Vec<Part>, (min, max): (u32, u32)) -> Result<()> {
+fn repeat(parts: &mut Vec<PatternElement>, (min, max): (u32, u32)) -> Result<()> {
     let last = parts.pop().ok_or_else(|| invalid("a pattern repeats nothing"))?;
-    parts.push(Part::Repeated(Box::new(last), min, max));
+    parts.push(PatternElement::Repeated(Box::new(last), min, max));
     Ok(())
 }
 
 /// About how long a value is, at most.
-fn bytes(parts: &[Part]) -> u64 {
-    let of = |part: &Part| match part {
-        Part::Text(text) => text.len() as u64,
-        Part::Class(_) => 4,
-        Part::Choice(choices) => choices.iter().map(|parts| bytes(parts)).max().unwrap_or(0),
-        Part::Repeated(part, _, max) => bytes(std::slice::from_ref(part)).max(1).saturating_mul((*max).into()),
-        Part::Integer(..) => 20,
-        Part::Fraction { .. } => 330,
+fn bytes(parts: &[PatternElement]) -> u64 {
+    let of = |part: &PatternElement| match part {
+        PatternElement::Text(text) => text.len() as u64,
+        PatternElement::Class(_) => 4,
+        PatternElement::Choice(choices) => choices.iter().map(|parts| bytes(parts)).max().unwrap_or(0),
+        PatternElement::Repeated(part, _, max) => {
+            bytes(std::slice::from_ref(part)).max(1).saturating_mul((*max).into())
+        }
+        PatternElement::Integer(..) => 20,
+        PatternElement::Fraction { .. } => 330,
     };
     parts.iter().map(of).fold(0, u64::saturating_add)
 }
@@ -372,22 +378,22 @@ impl Dice {
     }
 }
 
-fn write(parts: &[Part], dice: &mut Dice, value: &mut String) {
+fn write(parts: &[PatternElement], dice: &mut Dice, value: &mut String) {
     for part in parts {
         match part {
-            Part::Text(text) => value.push_str(text),
-            Part::Class(characters) => value.push(characters[dice.below(characters.len() as u64) as usize]),
-            Part::Choice(choices) => write(&choices[dice.below(choices.len() as u64) as usize], dice, value),
-            Part::Repeated(part, min, max) => {
+            PatternElement::Text(text) => value.push_str(text),
+            PatternElement::Class(characters) => value.push(characters[dice.below(characters.len() as u64) as usize]),
+            PatternElement::Choice(choices) => write(&choices[dice.below(choices.len() as u64) as usize], dice, value),
+            PatternElement::Repeated(part, min, max) => {
                 for _ in 0..u64::from(*min) + dice.below(u64::from(max - min) + 1) {
                     write(std::slice::from_ref(part), dice, value);
                 }
             }
             // Writing to a string cannot fail.
-            Part::Integer(min, max) => {
+            PatternElement::Integer(min, max) => {
                 let _ = write!(value, "{}", min.wrapping_add(dice.below(max.abs_diff(*min)) as i64));
             }
-            Part::Fraction { digits, min, max } => {
+            PatternElement::Fraction { digits, min, max } => {
                 let unit = dice.below(1 << 53) as f64 / (1_u64 << 53) as f64;
                 let _ = write!(value, "{:.*}", *digits, min * (1.0 - unit) + max * unit);
             }

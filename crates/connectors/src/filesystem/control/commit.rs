@@ -34,7 +34,7 @@ pub struct PreparedFiles {
 impl Handle for PreparedFiles {}
 
 /// Carries out a settlement in a table's directory. Returns a description of each transaction whose files are missing.
-pub(super) fn settle(
+pub(super) fn resolve_output(
     table: &Path,
     family: &str,
     chain: ChainId,
@@ -42,7 +42,7 @@ pub(super) fn settle(
     transactions: &[PreparedTransaction],
 ) -> io::Result<Vec<String>> {
     let lost = commit_listed(table, family, transactions)?;
-    let settled = parts::settle(table, family, chain, settlement)?;
+    let settled = parts::resolve_output(table, family, chain, settlement)?;
     tracing::debug!(directory = %table.display(), settled.committed, settled.removed, "output settled");
     Ok(lost)
 }
@@ -180,7 +180,7 @@ mod tests {
 
     fn commit(table: &Path, transactions: &[PreparedTransaction]) -> Vec<String> {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
-        settle(table, &family, CHAIN, &settlement, transactions).unwrap()
+        resolve_output(table, &family, CHAIN, &settlement, transactions).unwrap()
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
     fn fail_once(table: &Path, transactions: &[PreparedTransaction]) {
         let (family, settlement) = of_restored(CHAIN, transactions).unwrap();
         fs::write(table.join("dt=1"), "").unwrap();
-        settle(table, &family, CHAIN, &settlement, transactions).unwrap_err();
+        resolve_output(table, &family, CHAIN, &settlement, transactions).unwrap_err();
         fs::remove_file(table.join("dt=1")).unwrap();
     }
 

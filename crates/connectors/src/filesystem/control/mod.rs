@@ -30,7 +30,7 @@ use weir_types::{Code, Error, Result};
 use self::commit::PreparedFiles;
 use self::parts::file_family;
 use crate::bounds::Bounds;
-use crate::{Control, Found, Handle, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
+use crate::{Control, DiscoveredSplits, Handle, NewSource, Reads, TELLING_ROWS, blocking, check_lost};
 
 /// How long it may take to look for new files.
 const LOOK_WITHIN: Duration = Duration::from_secs(60);
@@ -46,7 +46,7 @@ pub(crate) struct Files;
 
 #[async_trait]
 impl Control for Files {
-    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
+    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         let (connector, table) = (source.spec.connector.clone(), source.spec.table.clone());
         blocking(move || list(&connector, &table)).await.map(Into::into)
     }
@@ -80,7 +80,7 @@ impl Control for Files {
         .await
     }
 
-    async fn settle(
+    async fn resolve_output(
         &self,
         _store: &StoreClient,
         job: &JobRecord,
@@ -97,7 +97,7 @@ impl Control for Files {
         blocking(move || {
             staged::check_within(&Bounds::of(&sink.table), &path, &family)?;
             check_in_sight(&path, &family, writer)?;
-            let lost = commit::settle(&path, &family, sink.chain, &settlement, &transactions);
+            let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
             let lost = lost.map_err(|error| unsettled(&path, &error))?;
             // The directory may have been unmounted meanwhile.
             check_in_sight(&path, &family, writer)?;
@@ -125,7 +125,7 @@ impl Control for Files {
             if !is_unsettled()? {
                 return Ok(());
             }
-            let lost = commit::settle(&path, &family, sink.chain, &settlement, &transactions);
+            let lost = commit::resolve_output(&path, &family, sink.chain, &settlement, &transactions);
             if !is_unsettled()? {
                 return Ok(());
             }

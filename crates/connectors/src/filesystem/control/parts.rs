@@ -15,7 +15,7 @@ use std::io;
 use std::path::Path;
 
 use weir_types::ids::{Attempt, BarrierId, ChainId, JobId, SubtaskIndex};
-use weir_types::output::{Fate, Settlement, name_of};
+use weir_types::output::{Decision, Settlement, name_of};
 
 use super::staged;
 
@@ -119,9 +119,9 @@ impl PartName {
 ///
 /// # Errors
 /// Whatever the operating system says: carry it out again.
-pub fn settle(directory: &Path, family: &str, chain: ChainId, settlement: &Settlement) -> io::Result<Settled> {
-    let settled = settle_directory(directory, directory, family, chain, settlement, weir_durable::sync_directory)?;
-    let in_partitions = staged::settle(directory, family, chain, settlement)?;
+pub fn resolve_output(directory: &Path, family: &str, chain: ChainId, settlement: &Settlement) -> io::Result<Settled> {
+    let settled = resolve_directory(directory, directory, family, chain, settlement, weir_durable::sync_directory)?;
+    let in_partitions = staged::resolve_output(directory, family, chain, settlement)?;
     Ok(Settled {
         committed: settled.committed + in_partitions.committed,
         removed: settled.removed + in_partitions.removed,
@@ -130,7 +130,7 @@ pub fn settle(directory: &Path, family: &str, chain: ChainId, settlement: &Settl
 
 /// Carries out a decision about the files that wait in one directory: those that are committed go to `target`. Both are made
 /// durable by `sync`, even if nothing waits any more: an earlier try may have ended between renaming and syncing.
-pub(crate) fn settle_directory(
+pub(crate) fn resolve_directory(
     directory: &Path,
     target: &Path,
     family: &str,
@@ -148,17 +148,17 @@ pub(crate) fn settle_directory(
         let Some((part, stage)) = hidden.to_str().and_then(|name| PartName::parse(family, name)) else { continue };
         let hidden = directory.join(&hidden);
         let prepared = if let Stage::Prepared(mark) = stage { Some(mark) } else { None };
-        match settlement.fate((chain, SubtaskIndex(part.subtask)), part.attempt, prepared) {
-            Fate::Committed => {
+        match settlement.decision((chain, SubtaskIndex(part.subtask)), part.attempt, prepared) {
+            Decision::Committed => {
                 weir_durable::create_directories(target)?;
                 fs::rename(&hidden, target.join(part.to_string())).or_else(gone_is_fine)?;
                 settled.committed += 1;
             }
-            Fate::GivenUp => {
+            Decision::Aborted => {
                 fs::remove_file(&hidden).or_else(gone_is_fine)?;
                 settled.removed += 1;
             }
-            Fate::Undecided => {}
+            Decision::Undecided => {}
         }
     }
     if directory != target && target.is_dir() {
@@ -219,11 +219,11 @@ mod tests {
             fs::write(directory.path().join(name), "").unwrap();
         }
         let commit = Settlement { commit: up_to(2, 5), below: None };
-        let settle = |settlement: &Settlement| settle(directory.path(), "j-u", CHAIN, settlement).unwrap();
-        assert_eq!(settle(&commit), Settled { committed: 2, removed: 0 });
-        assert_eq!(settle(&commit), Settled::default(), "it was carried out already");
+        let settle = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        assert_eq!(resolve_output(&commit), Settled { committed: 2, removed: 0 });
+        assert_eq!(resolve_output(&commit), Settled::default(), "it was carried out already");
         let back = Settlement { commit: up_to(2, 5), below: Some(Attempt(3).into()) };
-        assert_eq!(settle(&back), Settled { committed: 0, removed: 3 });
+        assert_eq!(resolve_output(&back), Settled { committed: 0, removed: 3 });
         let mut left: Vec<String> = foreign.iter().map(|name| (*name).to_owned()).collect();
         left.extend([one.to_string(), two.to_string()]);
         left.sort();
@@ -240,14 +240,14 @@ mod tests {
         write(waits.prepared(BarrierId(5)));
         write(open.in_progress());
         write(part(1, 0, 0).prepared(BarrierId(5)));
-        let settle = |settlement: &Settlement| settle(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        let settle = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
         let back = Settlement { commit: up_to(1, 4), below: Some(writers.clone()) };
-        assert_eq!(settle(&back), Settled { committed: 0, removed: 1 });
+        assert_eq!(resolve_output(&back), Settled { committed: 0, removed: 1 });
         // A replaced subtask that nobody has told prepares once more.
         write(part(1, 0, 1).prepared(BarrierId(5)));
         write(part(2, 0, 0).prepared(BarrierId(6)));
         let commit = Settlement { commit: Some(CommitMark { writers, barrier: BarrierId(6) }), below: None };
-        assert_eq!(settle(&commit), Settled { committed: 2, removed: 0 });
+        assert_eq!(resolve_output(&commit), Settled { committed: 2, removed: 0 });
         let mut left =
             [waits.to_string(), part(2, 0, 0).to_string(), open.in_progress(), part(1, 0, 1).prepared(BarrierId(5))];
         left.sort();
@@ -262,16 +262,16 @@ mod tests {
         fs::write(staged.join(part(2, 0, 0).prepared(BarrierId(4))), "").unwrap();
         let commit = Settlement { commit: up_to(2, 5), below: None };
         let settle = |sync: &dyn Fn(&Path) -> io::Result<()>| {
-            settle_directory(&staged, &target, "j-u", CHAIN, &commit, |path| sync(path))
+            resolve_directory(&staged, &target, "j-u", CHAIN, &commit, |path| sync(path))
         };
-        settle(&|_| Err(io::Error::other("the disk did not take it"))).unwrap_err();
+        resolve_output(&|_| Err(io::Error::other("the disk did not take it"))).unwrap_err();
         assert_eq!(names(&target), [part(2, 0, 0).to_string()]);
         let synced = std::cell::RefCell::new(Vec::new());
         let note = |path: &Path| {
             synced.borrow_mut().push(path.to_owned());
             Ok(())
         };
-        assert_eq!(settle(&note).unwrap(), Settled::default());
+        assert_eq!(resolve_output(&note).unwrap(), Settled::default());
         assert_eq!(synced.take(), [target.clone(), staged.clone()]);
     }
 
@@ -279,7 +279,7 @@ mod tests {
     fn a_directory_that_is_not_there_has_nothing_to_decide() {
         let directory = tempfile::tempdir().unwrap();
         let missing = directory.path().join("missing");
-        assert_eq!(settle(&missing, "j-u", CHAIN, &Settlement::default()).unwrap(), Settled::default());
+        assert_eq!(resolve_output(&missing, "j-u", CHAIN, &Settlement::default()).unwrap(), Settled::default());
         assert!(!missing.exists());
     }
 }

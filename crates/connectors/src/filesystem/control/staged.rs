@@ -17,10 +17,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use weir_types::ids::{Attempt, BarrierId, ChainId, SubtaskIndex};
-use weir_types::output::{Fate, Settlement};
+use weir_types::output::{Decision, Settlement};
 use weir_types::{Error, Result};
 
-use super::parts::{Settled, gone_is_fine, settle_directory};
+use super::parts::{Settled, gone_is_fine, resolve_directory};
 use crate::bounds::Bounds;
 
 /// The directory, within a table's, in which partitions' files wait.
@@ -81,7 +81,12 @@ pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Resul
 }
 
 /// Carries out a decision about the partitions of a table. Carrying it out again changes nothing.
-pub(crate) fn settle(table: &Path, family: &str, chain: ChainId, settlement: &Settlement) -> io::Result<Settled> {
+pub(crate) fn resolve_output(
+    table: &Path,
+    family: &str,
+    chain: ChainId,
+    settlement: &Settlement,
+) -> io::Result<Settled> {
     let root = table.join(STAGED);
     if !root.is_dir() {
         return Ok(Settled::default());
@@ -91,7 +96,7 @@ pub(crate) fn settle(table: &Path, family: &str, chain: ChainId, settlement: &Se
     let (mut settled, mut due) = (Settled::default(), Vec::new());
     for directory in &directories {
         let target = table.join(directory.strip_prefix(&root).unwrap_or(directory));
-        let here = settle_directory(directory, &target, family, chain, settlement, weir_durable::sync_directory)?;
+        let here = resolve_directory(directory, &target, family, chain, settlement, weir_durable::sync_directory)?;
         settled.committed += here.committed;
         settled.removed += here.removed;
         for name in names(directory)? {
@@ -102,9 +107,10 @@ pub(crate) fn settle(table: &Path, family: &str, chain: ChainId, settlement: &Se
     }
     let clocks: Vec<(String, Clock)> =
         names(&root)?.into_iter().filter_map(|name| Some((name.clone(), Clock::parse(family, &name)?))).collect();
-    let fate = |clock: &Clock| settlement.fate((chain, clock.subtask), clock.attempt, Some(clock.at));
+    let decision = |clock: &Clock| settlement.decision((chain, clock.subtask), clock.attempt, Some(clock.at));
     if let Some(commit) = &settlement.commit {
-        let at = clocks.iter().filter(|(_, clock)| clock.at == commit.barrier && fate(clock) == Fate::Committed);
+        let at =
+            clocks.iter().filter(|(_, clock)| clock.at == commit.barrier && decision(clock) == Decision::Committed);
         // The slowest clock counts; one that has not begun holds everything back.
         let shown_ms = at.map(|(_, clock)| clock.shown_ms).min().flatten();
         for (_, entry, mark) in due.iter().filter(|(due_ms, ..)| Some(*due_ms) <= shown_ms) {
@@ -112,7 +118,7 @@ pub(crate) fn settle(table: &Path, family: &str, chain: ChainId, settlement: &Se
             fs::remove_file(entry).or_else(gone_is_fine)?;
         }
     }
-    for (name, _) in clocks.iter().filter(|(_, clock)| fate(clock) != Fate::Undecided) {
+    for (name, _) in clocks.iter().filter(|(_, clock)| decision(clock) != Decision::Undecided) {
         fs::remove_file(root.join(name)).or_else(gone_is_fine)?;
     }
     for directory in directories.iter().rev() {
@@ -239,7 +245,7 @@ mod tests {
 
     fn commit(table: &Path, barrier: u64) {
         let commit = Some(CommitMark { writers: Attempt(1).into(), barrier: BarrierId(barrier) });
-        settle(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
+        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
     }
 
     #[test]
@@ -276,7 +282,7 @@ mod tests {
         // Another job goes on from this one's savepoint, and brings no rows of its own.
         write(&staged.join(clock_name("next-u", Attempt(7), 0, BarrierId(9), Some(i64::MAX))));
         let end = Some(CommitMark { writers: Attempt(7).into(), barrier: BarrierId(9) });
-        settle(table, "next-u", ChainId(0), &Settlement { commit: end, below: None }).unwrap();
+        resolve_output(table, "next-u", ChainId(0), &Settlement { commit: end, below: None }).unwrap();
         assert!(table.join("dt=2/_SUCCESS").exists());
         assert_eq!(files(table)[0], ".staged/dt=2/due-other-1-_SUCCESS", "nobody else's");
     }
@@ -289,7 +295,8 @@ mod tests {
         write(&staged.join("dt=1/hm=2").join(part(0).in_progress()));
         write(&staged.join("dt=1/hm=2").join(due_name("u", 100, "_SUCCESS")));
         write(&staged.join(clock_name(FAMILY, Attempt(1), 0, BarrierId(3), Some(9))));
-        settle(table, FAMILY, ChainId(0), &Settlement { commit: None, below: Some(Attempt(2).into()) }).unwrap();
+        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit: None, below: Some(Attempt(2).into()) })
+            .unwrap();
         assert_eq!(files(table), [".staged/dt=1/hm=2/due-u-100-_SUCCESS"]);
         forget(table, "job-other").unwrap();
         assert_eq!(files(table), [".staged/dt=1/hm=2/due-u-100-_SUCCESS"], "it is another sink's");
@@ -300,7 +307,7 @@ mod tests {
         write(&staged.join("dt=1/hm=2").join(due_name("u", 100, "_SUCCESS")));
         write(&staged.join(clock_name(FAMILY, Attempt(2), 0, BarrierId(4), Some(i64::MAX))));
         let commit = Some(CommitMark { writers: Attempt(2).into(), barrier: BarrierId(4) });
-        settle(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
+        resolve_output(table, FAMILY, ChainId(0), &Settlement { commit, below: None }).unwrap();
         assert_eq!(fs::read_dir(table).unwrap().count(), 0, "the partition never came to be");
     }
 }

@@ -9,7 +9,7 @@ use crate::format::change::{
     ChangeEvent, Content, Image, ImageField, Interpreter, Operation, is_debezium_notice, is_zero_text,
 };
 use crate::format::rows::Rows;
-use crate::format::{Columns, Flaw};
+use crate::format::{Columns, DecodeError};
 
 /// Reads the events of one writer schema.
 pub(super) struct EnvelopePlan {
@@ -57,9 +57,9 @@ impl EnvelopePlan {
     ///
     /// # Errors
     /// If the schema is not an envelope, or its rows do not fit the columns.
-    pub(super) fn new(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, Flaw> {
+    pub(super) fn new(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, DecodeError> {
         let not_an_envelope = || {
-            Flaw::of("the schema is not a change event with 'before', 'after' and 'op'")
+            DecodeError::of("the schema is not a change event with 'before', 'after' and 'op'")
                 .with_hint("Read plain records with 'format' = 'avro-confluent'.")
         };
         let Kind::Record(fields) = &schema.of(schema.but_null(schema.root)).kind else { return Err(not_an_envelope()) };
@@ -96,7 +96,7 @@ impl EnvelopePlan {
         interpreter: &mut Interpreter,
         metadata: &mut MetadataReader,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         if matches!(self.schema.of(input.branch(&self.schema, self.schema.root)?).kind, Kind::Null) {
             return Ok(());
         }
@@ -127,7 +127,7 @@ impl EnvelopePlan {
         &self,
         record: Encoded<'a>,
         mut test: impl FnMut(&str, Encoded<'a>) -> bool,
-    ) -> Result<bool, Flaw> {
+    ) -> Result<bool, DecodeError> {
         let mut input = Input::new(record.bytes);
         let Kind::Record(fields) = &self.schema.of(input.branch(&self.schema, record.id)?).kind else {
             return Ok(true);
@@ -166,7 +166,7 @@ impl<'a> AvroEvent<'a> {
     }
 
     /// The fields that metadata columns come from, as the JSON converter would have written them.
-    fn metadata_as_json(&self) -> Result<String, Flaw> {
+    fn metadata_as_json(&self) -> Result<String, DecodeError> {
         let mut out = Vec::new();
         for (prefix, value) in [(r#"{"source":"#, self.source), (r#","ts_ms":"#, self.timestamp)] {
             out.extend_from_slice(prefix.as_bytes());
@@ -178,7 +178,7 @@ impl<'a> AvroEvent<'a> {
             }
         }
         out.push(b'}');
-        String::from_utf8(out).map_err(|_| Flaw::of("the metadata is not in UTF-8"))
+        String::from_utf8(out).map_err(|_| DecodeError::of("the metadata is not in UTF-8"))
     }
 }
 
@@ -187,15 +187,15 @@ impl ChangeEvent for AvroEvent<'_> {
         self.image(image).is_some()
     }
 
-    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, Flaw> {
-        let (plan, value) = self.image(image).ok_or_else(|| Flaw::of("the event does not contain the row"))?;
+    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, DecodeError> {
+        let (plan, value) = self.image(image).ok_or_else(|| DecodeError::of("the event does not contain the row"))?;
         let row = rows.len();
         plan.read(&mut Input::new(value.bytes), &mut rows.columns, row, &mut rows.misfits)?;
         // A record cannot omit a field. If the schema lacks a column, so did the database table.
         Ok(true)
     }
 
-    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, Flaw> {
+    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, DecodeError> {
         let Some((plan, value)) = self.image(image) else { return Ok(false) };
         plan.read_column(&mut Input::new(value.bytes), &mut rows.columns, column, &mut rows.misfits)
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 use super::schema::{Id, Kind, Schema};
 
 /// Limits the use of the stack. A union counts as a level, so a linked list can have half as many nodes.
@@ -16,8 +16,8 @@ pub(super) struct Input<'a> {
     empty: u32,
 }
 
-fn ends() -> Flaw {
-    Flaw::of("the record ends within a value")
+fn ends() -> DecodeError {
+    DecodeError::of("the record ends within a value")
 }
 
 impl<'a> Input<'a> {
@@ -25,29 +25,29 @@ impl<'a> Input<'a> {
         Self { rest, empty: 0 }
     }
 
-    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], Flaw> {
+    pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(ends)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (taken, rest) = self.rest.split_first_chunk().ok_or_else(ends)?;
         self.rest = rest;
         Ok(*taken)
     }
 
-    pub(super) fn boolean(&mut self) -> Result<bool, Flaw> {
+    pub(super) fn boolean(&mut self) -> Result<bool, DecodeError> {
         match self.array()? {
             [0] => Ok(false),
             [1] => Ok(true),
-            _ => Err(Flaw::of("a boolean is neither 0 nor 1")),
+            _ => Err(DecodeError::of("a boolean is neither 0 nor 1")),
         }
     }
 
     /// An int or a long.
     #[inline]
-    pub(super) fn long(&mut self) -> Result<i64, Flaw> {
+    pub(super) fn long(&mut self) -> Result<i64, DecodeError> {
         // Most are small.
         if let [first @ 0..0x80, rest @ ..] = self.rest {
             self.rest = rest;
@@ -61,25 +61,25 @@ impl<'a> Input<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(if self.rest.len() < 10 { ends() } else { Flaw::of("a number has more than ten bytes") })
+        Err(if self.rest.len() < 10 { ends() } else { DecodeError::of("a number has more than ten bytes") })
     }
 
-    pub(super) fn float(&mut self) -> Result<f32, Flaw> {
+    pub(super) fn float(&mut self) -> Result<f32, DecodeError> {
         self.array().map(f32::from_le_bytes)
     }
 
-    pub(super) fn double(&mut self) -> Result<f64, Flaw> {
+    pub(super) fn double(&mut self) -> Result<f64, DecodeError> {
         self.array().map(f64::from_le_bytes)
     }
 
     /// The bytes of a text, or bytes.
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Flaw> {
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.long()?;
-        self.take(usize::try_from(length).map_err(|_| Flaw::of("a length is negative"))?)
+        self.take(usize::try_from(length).map_err(|_| DecodeError::of("a length is negative"))?)
     }
 
     /// Bytes of a fixed length, or behind theirs.
-    pub(super) fn sized(&mut self, size: Option<usize>) -> Result<&'a [u8], Flaw> {
+    pub(super) fn sized(&mut self, size: Option<usize>) -> Result<&'a [u8], DecodeError> {
         match size {
             Some(size) => self.take(size),
             None => self.bytes(),
@@ -87,7 +87,7 @@ impl<'a> Input<'a> {
     }
 
     /// A string or an enum symbol; empty if the value is null.
-    pub(super) fn text<'s>(&mut self, schema: &'s Schema, id: Id) -> Result<Cow<'s, str>, Flaw>
+    pub(super) fn text<'s>(&mut self, schema: &'s Schema, id: Id) -> Result<Cow<'s, str>, DecodeError>
     where
         'a: 's,
     {
@@ -95,12 +95,12 @@ impl<'a> Input<'a> {
             Kind::String => Ok(String::from_utf8_lossy(self.bytes()?)),
             Kind::Enum(symbols) => Ok(symbols[self.choice(symbols.len())?].as_str().into()),
             Kind::Null => Ok("".into()),
-            other => Err(Flaw::of(format!("a {} is not a string", other.name()))),
+            other => Err(DecodeError::of(format!("a {} is not a string", other.name()))),
         }
     }
 
     /// The type of the next value. If `id` is a union, this reads the index of the branch.
-    pub(super) fn branch(&mut self, schema: &Schema, id: Id) -> Result<Id, Flaw> {
+    pub(super) fn branch(&mut self, schema: &Schema, id: Id) -> Result<Id, DecodeError> {
         match &schema.of(id).kind {
             Kind::Union(branches) => Ok(branches[self.choice(branches.len())?]),
             _ => Ok(id),
@@ -108,28 +108,31 @@ impl<'a> Input<'a> {
     }
 
     /// Skips a value and returns its bytes.
-    pub(super) fn value(&mut self, schema: &Schema, id: Id) -> Result<&'a [u8], Flaw> {
+    pub(super) fn value(&mut self, schema: &Schema, id: Id) -> Result<&'a [u8], DecodeError> {
         let start = self.rest;
         self.skip(schema, id, 0)?;
         Ok(&start[..start.len() - self.rest.len()])
     }
 
     /// Which of some branches or symbols comes.
-    pub(super) fn choice(&mut self, of: usize) -> Result<usize, Flaw> {
+    pub(super) fn choice(&mut self, of: usize) -> Result<usize, DecodeError> {
         let index = self.long()?;
         let choice = usize::try_from(index).ok().filter(|index| *index < of);
-        choice.ok_or_else(|| Flaw::of(format!("there is no branch {index} among {of}")))
+        choice.ok_or_else(|| DecodeError::of(format!("there is no branch {index} among {of}")))
     }
 
     /// How many elements of an array or map come next, and the bytes that they take if that is said; none at the end.
-    fn block(&mut self) -> Result<Option<(u64, Option<usize>)>, Flaw> {
+    fn block(&mut self) -> Result<Option<(u64, Option<usize>)>, DecodeError> {
         let count = self.long()?;
         let size = if count < 0 { Some(usize::try_from(self.long()?).map_err(|_| ends())?) } else { None };
         Ok((count != 0).then_some((count.unsigned_abs(), size)))
     }
 
     /// Reads the elements of an array or map.
-    pub(super) fn elements(&mut self, mut read: impl FnMut(&mut Self) -> Result<(), Flaw>) -> Result<(), Flaw> {
+    pub(super) fn elements(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         while let Some((count, _)) = self.block()? {
             for _ in 0..count {
                 let before = self.rest.len();
@@ -140,15 +143,15 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    fn note_progress(&mut self, before: usize) -> Result<(), Flaw> {
+    fn note_progress(&mut self, before: usize) -> Result<(), DecodeError> {
         self.empty += u32::from(self.rest.len() == before);
-        if self.empty > EMPTY_MAX { Err(Flaw::of("too many elements are empty")) } else { Ok(()) }
+        if self.empty > EMPTY_MAX { Err(DecodeError::of("too many elements are empty")) } else { Ok(()) }
     }
 
     /// Passes over a value.
-    pub(super) fn skip(&mut self, schema: &Schema, id: Id, depth: usize) -> Result<(), Flaw> {
+    pub(super) fn skip(&mut self, schema: &Schema, id: Id, depth: usize) -> Result<(), DecodeError> {
         if depth > DEPTH_MAX {
-            return Err(Flaw::of(format!("nested deeper than {DEPTH_MAX} levels"))
+            return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels"))
                 .of_table()
                 .with_hint("Write long recursive structures as arrays."));
         }

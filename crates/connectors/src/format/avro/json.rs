@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 use super::input::Input;
 use super::schema::{Id, Kind, Schema};
 use super::write::{push_bytes, push_count, push_long};
@@ -15,15 +15,15 @@ use super::write::{push_bytes, push_count, push_long};
 const DEPTH_MAX: usize = 64;
 
 /// Appends the default of a field. That of a union is a plain value of one of its branches.
-pub(super) fn write_default(schema: &Schema, id: Id, value: &Value, out: &mut Vec<u8>) -> Result<(), Flaw> {
+pub(super) fn write_default(schema: &Schema, id: Id, value: &Value, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     Writer { schema, names_branches: false }.write(id, &value.to_string(), out, 0)
 }
 
 /// Appends a record that is written in JSON, in binary.
-pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Result<(), Flaw> {
-    let record = std::str::from_utf8(record).map_err(|_| Flaw::of("the text is not in UTF-8"))?;
+pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
+    let record = std::str::from_utf8(record).map_err(|_| DecodeError::of("the text is not in UTF-8"))?;
     let whole: &RawValue =
-        serde_json::from_str(record).map_err(|error| Flaw::of(format!("the record is no JSON: {error}")))?;
+        serde_json::from_str(record).map_err(|error| DecodeError::of(format!("the record is no JSON: {error}")))?;
     Writer { schema, names_branches: true }.write(schema.root, whole.get(), out, 0)
 }
 
@@ -38,17 +38,17 @@ type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 impl Writer<'_> {
     /// Appends a value that is written as this JSON.
-    fn write(&self, id: Id, value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), Flaw> {
+    fn write(&self, id: Id, value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), DecodeError> {
         let kind = &self.schema.of(id).kind;
         let misfit = || {
             let shown: String = value.chars().take(100).collect();
-            Flaw::of(format!("{shown} is no {}", kind.name()))
+            DecodeError::of(format!("{shown} is no {}", kind.name()))
         };
         let text = || serde_json::from_str::<String>(value).map_err(|_| misfit());
         // Infinities and NaN have no numbers in JSON.
         let float = || value.trim_matches('"').parse::<f64>().map_err(|_| misfit());
         if depth > DEPTH_MAX {
-            return Err(Flaw::of(format!("nested deeper than {DEPTH_MAX} levels")));
+            return Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels")));
         }
         match kind {
             Kind::Null if value == "null" => {}
@@ -91,7 +91,7 @@ impl Writer<'_> {
                     let written = match (members.get(&field.name), &field.default) {
                         (Some(value), _) => self.write(field.of, value.get(), out, depth + 1),
                         (None, Some(default)) => write_default(self.schema, field.of, default, out),
-                        (None, None) => Err(Flaw::of("the field is missing")),
+                        (None, None) => Err(DecodeError::of("the field is missing")),
                     };
                     written.map_err(|flaw| flaw.within(&field.name))?;
                 }
@@ -101,7 +101,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn branch(&self, branches: &[Id], value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), Flaw> {
+    fn branch(&self, branches: &[Id], value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), DecodeError> {
         let (start, is_null) = (out.len(), value == "null");
         let named: Members<'_> = if self.names_branches && !is_null {
             serde_json::from_str(value).unwrap_or_default()
@@ -122,7 +122,7 @@ impl Writer<'_> {
             out.truncate(start);
         }
         let shown: String = value.chars().take(100).collect();
-        Err(Flaw::of(format!("{shown} is of no type of the union")))
+        Err(DecodeError::of(format!("{shown} is of no type of the union")))
     }
 }
 
@@ -156,7 +156,7 @@ pub(super) fn show(
     unions: Unions,
     input: &mut Input<'_>,
     out: &mut Vec<u8>,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeError> {
     let text = |text: &str, out: &mut Vec<u8>| out.extend_from_slice(Value::from(text).to_string().as_bytes());
     let codes = |bytes: &[u8]| bytes.iter().map(|byte| char::from(*byte)).collect::<String>();
     match &schema.of(id).kind {

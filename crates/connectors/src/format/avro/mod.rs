@@ -32,14 +32,14 @@ use self::schema::Schema;
 use self::table::schema_of;
 use self::write::Put;
 use super::rows::{Decoder, Read, Rows};
-use super::{Encode, Flaw, Records, ignore_option, written};
+use super::{DecodeError, Encode, Records, ignore_option, written};
 
-fn refused(flaw: &Flaw) -> Error {
+fn refused(flaw: &DecodeError) -> Error {
     Error::new(Code::Unsupported, "the table cannot be written as Avro").with_detail(flaw.to_string())
 }
 
 /// A writer schema that does not parse says nothing about its records, so they are not skipped as malformed.
-fn invalid_schema(flaw: Flaw) -> Flaw {
+fn invalid_schema(flaw: DecodeError) -> DecodeError {
     flaw.of_table().with_hint("The writer's schema is not valid Avro. Correct it, and write the data again.")
 }
 
@@ -68,15 +68,15 @@ impl Read for Single {
         !self.is_json
     }
 
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         // As Kafka's compaction wants it behind a deleted row.
         if record.is_empty() {
             return Ok(());
         }
         if let Some(schema) = self.schema.take() {
-            self.plan = Some(Plan::new(schema, &rows.columns, None).map_err(Flaw::of_table)?);
+            self.plan = Some(Plan::new(schema, &rows.columns, None).map_err(DecodeError::of_table)?);
         }
-        let Some(plan) = &self.plan else { return Err(Flaw::of("the table has no schema in Avro").of_table()) };
+        let Some(plan) = &self.plan else { return Err(DecodeError::of("the table has no schema in Avro").of_table()) };
         let record = if self.is_json {
             self.binary.clear();
             json::to_binary(plan.schema(), record, &mut self.binary)?;
@@ -89,14 +89,14 @@ impl Read for Single {
         if input.rest.is_empty() {
             return Ok(());
         }
-        Err(Flaw::of("the record goes on behind the last column").with_hint(
+        Err(DecodeError::of("the record goes on behind the last column").with_hint(
             "Such records do not say what they hold: the table must have all of their fields, in order, each with its type, and NOT \
              NULL where the schema has no null.",
         ))
     }
 }
 
-fn read_one(plan: &Plan, input: &mut Input<'_>, rows: &mut Rows) -> Result<(), Flaw> {
+fn read_one(plan: &Plan, input: &mut Input<'_>, rows: &mut Rows) -> Result<(), DecodeError> {
     if plan.skip_null(input) {
         return Ok(());
     }
@@ -124,18 +124,18 @@ impl Read for Blocks {
         true
     }
 
-    fn read(&mut self, part: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, part: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let Some((kind, part)) = part.split_first() else { return Ok(()) };
         if *kind == container::SCHEMA {
             self.plan = None;
             let schema = Schema::parse(&String::from_utf8_lossy(part)).map_err(invalid_schema)?;
-            let plan = self.plan.insert(Plan::new(schema, &rows.columns, None).map_err(Flaw::of_table)?);
+            let plan = self.plan.insert(Plan::new(schema, &rows.columns, None).map_err(DecodeError::of_table)?);
             if let Some(warning) = plan.warning() {
                 rows.warn_once(warning);
             }
             return Ok(());
         }
-        let Some(plan) = &self.plan else { return Err(Flaw::of("the file has no usable schema").of_table()) };
+        let Some(plan) = &self.plan else { return Err(DecodeError::of("the file has no usable schema").of_table()) };
         let mut input = Input::new(part);
         let count = input.long()?;
         for number in 0..count {
@@ -153,7 +153,11 @@ impl Read for Blocks {
                 return Ok(());
             }
         }
-        if input.rest.is_empty() { Ok(()) } else { Err(Flaw::of("the block has trailing bytes after its last record")) }
+        if input.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(DecodeError::of("the block has trailing bytes after its last record"))
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use weir_types::Result;
 use super::super::columns::{Count, Values};
 use super::super::rows::Misfits;
 use super::super::scalars::power;
-use super::super::{Column, Columns, Flaw};
+use super::super::{Column, Columns, DecodeError};
 use super::input::Input;
 use super::json;
 use super::schema::{Field, Id, Kind, Logical, Schema, Type};
@@ -40,7 +40,7 @@ pub(super) struct Plan {
 enum Root {
     Record(Row),
     /// For each branch, how it is read or why it cannot be. A topic with several event types has a record for each.
-    Union(Vec<Result<Row, Flaw>>),
+    Union(Vec<Result<Row, DecodeError>>),
 }
 
 /// How a record is read into some columns.
@@ -108,7 +108,7 @@ enum How {
     /// This branch of a union is of another type than the column.
     Misfit(Id),
     /// This branch of a union is a record with a field that does not fit the ROW column.
-    Unfit(Flaw),
+    Unfit(DecodeError),
 }
 
 impl Plan {
@@ -116,13 +116,13 @@ impl Plan {
     ///
     /// # Errors
     /// Which column cannot be read, and why.
-    pub(super) fn new(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, Flaw> {
+    pub(super) fn new(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, DecodeError> {
         let row = |id: Id| match &schema.of(id).kind {
             Kind::Record(fields) => {
                 let reader = counterpart(reader.map(|reader| (reader, reader.root)), schema.of(id));
-                Row::new(&schema, fields, columns, reader).map_err(Flaw::of_table)
+                Row::new(&schema, fields, columns, reader).map_err(DecodeError::of_table)
             }
-            other => Err(Flaw::of(format!("the data is of type {}, and not a record", other.name()))),
+            other => Err(DecodeError::of(format!("the data is of type {}, and not a record", other.name()))),
         };
         let Kind::Union(branches) = &schema.of(schema.root).kind else {
             return Ok(Self { root: Root::Record(row(schema.root)?), schema });
@@ -130,7 +130,7 @@ impl Plan {
         let rows: Vec<_> = branches.iter().map(|branch| row(*branch)).collect();
         if rows.iter().all(Result::is_err) {
             let unfit_record = rows.into_iter().filter_map(Result::err).find(|flaw| flaw.0.is_of_table);
-            return Err(unfit_record.unwrap_or_else(|| Flaw::of("the schema is a union without a record")));
+            return Err(unfit_record.unwrap_or_else(|| DecodeError::of("the schema is a union without a record")));
         }
         Ok(Self { schema, root: Root::Union(rows) })
     }
@@ -172,7 +172,7 @@ impl Plan {
         columns: &mut Columns,
         at: usize,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         self.row(input)?.read(&self.schema, input, columns, at, misfits)
     }
 
@@ -183,7 +183,7 @@ impl Plan {
         columns: &mut Columns,
         column: usize,
         misfits: &mut Misfits,
-    ) -> Result<bool, Flaw> {
+    ) -> Result<bool, DecodeError> {
         for step in &self.row(input)?.steps {
             match &step.target {
                 Some((index, how)) if *index == column => {
@@ -196,10 +196,10 @@ impl Plan {
     }
 
     #[inline]
-    fn row(&self, input: &mut Input<'_>) -> Result<&Row, Flaw> {
+    fn row(&self, input: &mut Input<'_>) -> Result<&Row, DecodeError> {
         match &self.root {
             Root::Record(row) => Ok(row),
-            Root::Union(rows) => rows[input.choice(rows.len())?].as_ref().map_err(Flaw::clone),
+            Root::Union(rows) => rows[input.choice(rows.len())?].as_ref().map_err(DecodeError::clone),
         }
     }
 }
@@ -211,7 +211,12 @@ fn counterpart<'a>(reader: Option<(&'a Schema, Id)>, writer: &Type) -> Option<(&
 }
 
 impl Row {
-    fn new(schema: &Schema, fields: &[Field], columns: &Columns, reader: Option<(&Schema, Id)>) -> Result<Self, Flaw> {
+    fn new(
+        schema: &Schema,
+        fields: &[Field],
+        columns: &Columns,
+        reader: Option<(&Schema, Id)>,
+    ) -> Result<Self, DecodeError> {
         let reader_fields = match reader.map(|(schema, id)| &schema.of(id).kind) {
             Some(Kind::Record(fields)) => fields.as_slice(),
             _ => &[],
@@ -223,7 +228,7 @@ impl Row {
             let expected =
                 reader.map(|(schema, _)| schema).zip(reader_fields.iter().find(|field| field.name == column.name()));
             let found = names.iter().position(|name| *name == column.name());
-            let within = |flaw: Flaw| flaw.within(column.name());
+            let within = |flaw: DecodeError| flaw.within(column.name());
             if let Some(found) = found {
                 let reader = expected.map(|(schema, field)| (schema, schema.but_null(field.of)));
                 steps[found].target =
@@ -239,7 +244,7 @@ impl Row {
                 }
                 _ if column.is_nullable() => None,
                 _ => {
-                    return Err(within(Flaw::of("the record has no such field, and the column is NOT NULL"))
+                    return Err(within(DecodeError::of("the record has no such field, and the column is NOT NULL"))
                         .with_hint(
                             "Field names are case-sensitive. Correct the name of the column, or let it be NULL.",
                         ));
@@ -271,7 +276,7 @@ impl Row {
         columns: &mut Columns,
         at: usize,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         for step in &self.steps {
             match &step.target {
                 None => input.skip(schema, step.of, 0)?,
@@ -311,12 +316,12 @@ pub(super) fn is_variable_scale_decimal(schema: &Schema, fields: &[Field]) -> bo
 }
 
 impl How {
-    fn new(schema: &Schema, id: Id, column: &Column, reader: Option<(&Schema, Id)>) -> Result<Self, Flaw> {
+    fn new(schema: &Schema, id: Id, column: &Column, reader: Option<(&Schema, Id)>) -> Result<Self, DecodeError> {
         let of = schema.of(id);
         let reader = if matches!(of.kind, Kind::Union(_)) { reader } else { counterpart(reader, of) };
         let misfit = || {
             let column = types::name(column.data_type());
-            Flaw::of(format!("the records have values of type {}, which are no {column}", of.kind.name()))
+            DecodeError::of(format!("the records have values of type {}, which are no {column}", of.kind.name()))
                 .with_hint("Declare the column with the type that the records have.")
         };
         let size = if let Kind::Fixed(size) = &of.kind { Some(*size) } else { None };
@@ -337,7 +342,7 @@ impl How {
                     all.into_iter().find_map(|(_, how)| how.err()).map_or(Ok(()), Err)?;
                     return Ok(Self::Union(branches.iter().map(|_| None).collect()));
                 }
-                let unfit = |id: Id, flaw: Flaw| match (&schema.of(id).kind, &column.values) {
+                let unfit = |id: Id, flaw: DecodeError| match (&schema.of(id).kind, &column.values) {
                     (Kind::Record(_), Values::Rows(_)) => Self::Unfit(flaw.within(column.name()).of_table()),
                     _ => Self::Misfit(id),
                 };
@@ -369,7 +374,7 @@ impl How {
                 Logical::Uuid if column.is_text() && size == Some(16) => Self::Uuid,
                 _ if column.is_text() => Self::BytesAsText(size),
                 _ => {
-                    return Err(Flaw::of("the records have bytes without the logical type decimal, so their scale is unknown")
+                    return Err(DecodeError::of("the records have bytes without the logical type decimal, so their scale is unknown")
                         .with_hint(
                             "Declare the column as BYTES. With a schema registry, the format's option 'schema' can give the \
                              field a decimal type and a scale.",
@@ -407,7 +412,7 @@ impl How {
         input: &mut Input<'_>,
         column: &mut Column,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let fits = match self {
             Self::Null => return column.push_null(),
             Self::Integer(1, 1) => {
@@ -415,7 +420,7 @@ impl How {
                 if column.push_integer(value) {
                     return Ok(());
                 }
-                return misfits.settle(column, &value.to_string());
+                return misfits.handle(column, &value.to_string());
             }
             Self::Integer(times, per) => {
                 let value = input.long()?;
@@ -480,12 +485,12 @@ impl How {
             Self::Misfit(id) => {
                 input.skip(schema, *id, 0)?;
                 let value = format!("a value of type {}", schema.of(*id).kind.name());
-                return misfits.settle(column, &value);
+                return misfits.handle(column, &value);
             }
             Self::Unfit(flaw) => return Err(flaw.clone()),
             Self::Row(_) | Self::List(_) | Self::Map(_) => return self.read_nested(schema, input, column, misfits),
         };
-        if fits { Ok(()) } else { misfits.settle(column, "a value that is out of range") }
+        if fits { Ok(()) } else { misfits.handle(column, "a value that is out of range") }
     }
 
     fn read_nested(
@@ -494,7 +499,7 @@ impl How {
         input: &mut Input<'_>,
         column: &mut Column,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let at = column.len();
         let read = match (self, &mut column.values) {
             (Self::Row(row), Values::Rows(columns)) => row.read(schema, input, columns, at, misfits),
@@ -511,7 +516,7 @@ impl How {
                     how.read(schema, input, values, misfits)
                 })
             }
-            _ => Err(Flaw::of("a value does not fit its column")),
+            _ => Err(DecodeError::of("a value does not fit its column")),
         };
         read.map_err(|flaw| flaw.within(column.name()))?;
         column.end_nested();
@@ -519,17 +524,17 @@ impl How {
     }
 }
 
-fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
     match std::str::from_utf8(bytes) {
         Ok(text) if column.push_text(text) => Ok(()),
-        Ok(text) => misfits.settle(column, text),
-        Err(_) => misfits.settle(column, "what is not in UTF-8"),
+        Ok(text) => misfits.handle(column, text),
+        Err(_) => misfits.handle(column, "what is not in UTF-8"),
     }
 }
 
 /// Appends a date or timestamp whose unit the schema does not give. A number that is plausible only in another unit is rejected.
 /// It is never read as NULL, because all values of the column would be.
-fn push_plain_time(value: i64, column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+fn push_plain_time(value: i64, column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
     let mut buffer = [0_u8; 20];
     let mut unused = buffer.as_mut_slice();
     // The buffer holds any `i64`, so writing cannot fail.

@@ -16,7 +16,7 @@ use super::super::change::metadata::MetadataReader;
 use super::super::change::{self, Interpreter};
 use super::super::registry::{Registry, SchemaCache, SchemaText, SchemaType, Task, own_schema, subject};
 use super::super::rows::{Decoder, Read, Rows};
-use super::super::{Columns, Encode, Flaw, Records, ignore_option, name};
+use super::super::{Columns, DecodeError, Encode, Records, ignore_option, name};
 use super::changes::{EnvelopePlan, is_notice};
 use super::input::Input;
 use super::read::Plan;
@@ -61,7 +61,7 @@ enum ResolvedSchema {
     /// Its records are change events that change no rows.
     Notices,
     /// Its records cannot be read into these columns.
-    Unfit(Flaw),
+    Unfit(DecodeError),
 }
 
 impl ResolvedSchema {
@@ -105,13 +105,13 @@ impl Read for Registered {
         self.schemas.prepare(records.iter().filter_map(|record| divided(record)).map(|(id, _)| id)).await
     }
 
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         // As Kafka's compaction wants it behind a deleted row.
         if record.is_empty() {
             return Ok(());
         }
         let (id, rest) = divided(record).ok_or_else(|| {
-            Flaw::of("the record does not begin with the id of a schema")
+            DecodeError::of("the record does not begin with the id of a schema")
                 .with_hint("Records without one are read with 'format' = 'avro', if the table has just their fields.")
         })?;
         let mut input = Input::new(rest);
@@ -127,7 +127,9 @@ impl Read for Registered {
             (ResolvedSchema::Changes(plan), Some((interpreter, metadata))) => {
                 plan.read(&mut input, interpreter, metadata, rows)
             }
-            (ResolvedSchema::Changes(_), None) => Err(Flaw::of("the table does not read change events").of_table()),
+            (ResolvedSchema::Changes(_), None) => {
+                Err(DecodeError::of("the table does not read change events").of_table())
+            }
             (ResolvedSchema::Notices, _) => return Ok(()),
             (ResolvedSchema::Unfit(flaw), _) => Err(flaw.clone()),
         };

@@ -244,7 +244,7 @@ async fn changes_are_written_and_read_with_the_schema_that_was_registered() {
         vec![Arc::new(Int64Array::from(vec![1, 1])), Arc::new(StringArray::from(vec![Some("a"), None]))];
     let batch = RecordBatch::try_new(columns(), arrays).unwrap();
     let changes = weir_dataflow::element::Batch { rows: batch.clone(), ops: Some(vec![0_u8, 3].into()) };
-    let rows = crate::changes::Written::of(&spec).rows("t", &changes, batch).unwrap();
+    let rows = crate::changes::ChangeEncoding::of(&spec).rows("t", &changes, batch).unwrap();
     let mut records = Records::default();
     encoder.encode(&rows, &mut records).unwrap();
     let records: Vec<&[u8]> = records.iter().collect();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 
 /// A place in [`Schema`].
 pub(super) type Id = usize;
@@ -91,7 +91,7 @@ impl Schema {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(super) fn parse(text: &str) -> Result<Self, Flaw> {
+    pub(super) fn parse(text: &str) -> Result<Self, DecodeError> {
         Self::parse_last(&[text.to_owned()])
     }
 
@@ -99,9 +99,9 @@ impl Schema {
     ///
     /// # Errors
     /// What is wrong with one of them.
-    pub(super) fn parse_last(texts: &[String]) -> Result<Self, Flaw> {
+    pub(super) fn parse_last(texts: &[String]) -> Result<Self, DecodeError> {
         let mut parser = Parser { types: Vec::new(), names: HashMap::new() };
-        let Some((last, others)) = texts.split_last() else { return Err(Flaw::of("there is no schema")) };
+        let Some((last, others)) = texts.split_last() else { return Err(DecodeError::of("there is no schema")) };
         let mut others: Vec<&String> = others.iter().collect();
         while !others.is_empty() {
             let (count, mut flaw) = (others.len(), None);
@@ -191,17 +191,19 @@ fn aliases(json: &Value) -> Vec<String> {
     aliases.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn list<'a>(json: &'a Value, key: &str, of: &str) -> Result<&'a Vec<Value>, Flaw> {
-    json.get(key).and_then(Value::as_array).ok_or_else(|| Flaw::of(format!("the schema has {of} without '{key}'")))
+fn list<'a>(json: &'a Value, key: &str, of: &str) -> Result<&'a Vec<Value>, DecodeError> {
+    json.get(key)
+        .and_then(Value::as_array)
+        .ok_or_else(|| DecodeError::of(format!("the schema has {of} without '{key}'")))
 }
 
 impl Parser {
-    fn text(&mut self, text: &str) -> Result<Id, Flaw> {
+    fn text(&mut self, text: &str) -> Result<Id, DecodeError> {
         // In a registry a plain type may be written without quotes.
         let json = match serde_json::from_str(text).or_else(|_| serde_json::from_str(&strict_json(text))) {
             Ok(json) => json,
             Err(_) if text.trim().bytes().all(|byte| byte.is_ascii_alphabetic()) => Value::from(text.trim()),
-            Err(error) => return Err(Flaw::of(format!("the schema is no JSON: {error}"))),
+            Err(error) => return Err(DecodeError::of(format!("the schema is no JSON: {error}"))),
         };
         self.of(&json, "")
     }
@@ -212,7 +214,7 @@ impl Parser {
     }
 
     /// The place of a type; `namespace` is that of what it lies in.
-    fn of(&mut self, json: &Value, namespace: &str) -> Result<Id, Flaw> {
+    fn of(&mut self, json: &Value, namespace: &str) -> Result<Id, DecodeError> {
         match json {
             Value::String(name) => self.named(name, json, namespace),
             Value::Array(branches) => {
@@ -222,13 +224,13 @@ impl Parser {
             Value::Object(_) => match json.get("type") {
                 Some(Value::String(name)) => self.named(name, json, namespace),
                 Some(inner) => self.of(inner, namespace),
-                None => Err(Flaw::of("the schema has a type without 'type'")),
+                None => Err(DecodeError::of("the schema has a type without 'type'")),
             },
-            _ => Err(Flaw::of("the schema has a type that is neither a name nor an object")),
+            _ => Err(DecodeError::of("the schema has a type that is neither a name nor an object")),
         }
     }
 
-    fn named(&mut self, name: &str, json: &Value, namespace: &str) -> Result<Id, Flaw> {
+    fn named(&mut self, name: &str, json: &Value, namespace: &str) -> Result<Id, DecodeError> {
         let kind = match name {
             "null" => Kind::Null,
             "boolean" => Kind::Boolean,
@@ -240,7 +242,8 @@ impl Parser {
             "string" => Kind::String,
             "array" | "map" => {
                 let key = if name == "array" { "items" } else { "values" };
-                let inner = json.get(key).ok_or_else(|| Flaw::of(format!("the schema has {name} without '{key}'")))?;
+                let inner =
+                    json.get(key).ok_or_else(|| DecodeError::of(format!("the schema has {name} without '{key}'")))?;
                 let inner = self.of(inner, namespace)?;
                 if name == "array" { Kind::Array(inner) } else { Kind::Map(inner) }
             }
@@ -248,7 +251,7 @@ impl Parser {
             other => {
                 let full = if other.contains('.') { other.to_owned() } else { format!("{namespace}.{other}") };
                 let known = self.names.get(&full).or_else(|| self.names.get(&format!(".{other}")));
-                return known.copied().ok_or_else(|| Flaw::of(format!("the schema has no type '{other}'")));
+                return known.copied().ok_or_else(|| DecodeError::of(format!("the schema has no type '{other}'")));
             }
         };
         let logical = logical(json, &kind);
@@ -256,8 +259,9 @@ impl Parser {
     }
 
     /// A type that has a name by which others may refer to it, and it to itself.
-    fn defined(&mut self, kind: &str, json: &Value, namespace: &str) -> Result<Id, Flaw> {
-        let name = text(json, "name").ok_or_else(|| Flaw::of(format!("the schema has {kind} without 'name'")))?;
+    fn defined(&mut self, kind: &str, json: &Value, namespace: &str) -> Result<Id, DecodeError> {
+        let name =
+            text(json, "name").ok_or_else(|| DecodeError::of(format!("the schema has {kind} without 'name'")))?;
         let (namespace, name) = match name.rsplit_once('.') {
             Some((namespace, name)) => (namespace, name),
             None => (text(json, "namespace").unwrap_or(namespace), name),
@@ -267,7 +271,7 @@ impl Parser {
         let kind = match kind {
             "fixed" => {
                 let size = json.get("size").and_then(Value::as_u64).and_then(|size| u32::try_from(size).ok());
-                Kind::Fixed(size.ok_or_else(|| Flaw::of("the schema has a fixed without 'size'"))? as usize)
+                Kind::Fixed(size.ok_or_else(|| DecodeError::of("the schema has a fixed without 'size'"))? as usize)
             }
             "enum" => {
                 let symbols = list(json, "symbols", "an enum")?.iter();
@@ -276,9 +280,10 @@ impl Parser {
             _ => {
                 let mut fields = Vec::new();
                 for field in list(json, "fields", "a record")? {
-                    let name = text(field, "name").ok_or_else(|| Flaw::of("the schema has a field without 'name'"))?;
+                    let name =
+                        text(field, "name").ok_or_else(|| DecodeError::of("the schema has a field without 'name'"))?;
                     let aliases = aliases(field);
-                    let of = field.get("type").ok_or_else(|| Flaw::of(format!("field '{name}' has no type")))?;
+                    let of = field.get("type").ok_or_else(|| DecodeError::of(format!("field '{name}' has no type")))?;
                     let of = self.of(of, namespace).map_err(|flaw| flaw.within(name))?;
                     fields.push(Field { name: name.to_owned(), aliases, of, default: field.get("default").cloned() });
                 }

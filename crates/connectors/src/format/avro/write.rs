@@ -8,7 +8,7 @@ use arrow_schema::{DataType, Fields};
 use weir_functions::time::per_second;
 use weir_functions::types;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 use super::super::cells::{integer, text};
 use super::super::scalars::{integer_of, rescaled};
 use super::json;
@@ -35,7 +35,7 @@ pub(super) enum Put {
     /// The text of a UUID as 16 bytes.
     Uuid,
     /// The fields in order.
-    Row(Vec<(String, Part)>),
+    Row(Vec<(String, FieldSource)>),
     List(Box<Put>),
     Map(Box<Put>),
     /// The index of the null branch, if there is one, and the branches that fit the column, with the closest match first.
@@ -43,7 +43,7 @@ pub(super) enum Put {
 }
 
 /// Where a field comes from.
-pub(super) enum Part {
+pub(super) enum FieldSource {
     Column(usize, Put),
     /// What the schema has for what the table lacks.
     Default(Vec<u8>),
@@ -68,15 +68,15 @@ impl Put {
     ///
     /// # Errors
     /// Which column or field does not fit.
-    pub(super) fn rows(schema: &Schema, fields: &Fields) -> Result<Self, Flaw> {
+    pub(super) fn rows(schema: &Schema, fields: &Fields) -> Result<Self, DecodeError> {
         Self::new(schema, schema.root, &DataType::Struct(fields.clone()))
     }
 
-    fn new(schema: &Schema, id: Id, of: &DataType) -> Result<Self, Flaw> {
+    fn new(schema: &Schema, id: Id, of: &DataType) -> Result<Self, DecodeError> {
         let target = schema.of(id);
         let misfit = || {
             let column = types::name(of);
-            Flaw::of(format!("the table has a {column}, which the schema wants as {}", target.kind.name()))
+            DecodeError::of(format!("the table has a {column}, which the schema wants as {}", target.kind.name()))
         };
         let size = if let Kind::Fixed(size) = &target.kind { Some(*size) } else { None };
         let is_text = matches!(of, DataType::Utf8 | DataType::Utf8View);
@@ -105,22 +105,21 @@ impl Put {
             (Kind::Record(record), DataType::Struct(fields)) => {
                 let field = |field: &super::schema::Field| {
                     let put = match fields.iter().position(|column| column.name() == &field.name) {
-                        Some(place) => {
-                            Self::new(schema, field.of, fields[place].data_type()).map(|put| Part::Column(place, put))
-                        }
+                        Some(place) => Self::new(schema, field.of, fields[place].data_type())
+                            .map(|put| FieldSource::Column(place, put)),
                         None => match &field.default {
                             Some(default) => {
                                 let mut bytes = Vec::new();
                                 json::write_default(schema, field.of, default, &mut bytes)
-                                    .map(|()| Part::Default(bytes))
+                                    .map(|()| FieldSource::Default(bytes))
                             }
-                            None => Err(Flaw::of("the table has no such column, and the schema no default")),
+                            None => Err(DecodeError::of("the table has no such column, and the schema no default")),
                         },
                     };
                     put.map(|put| (field.name.clone(), put)).map_err(|flaw| flaw.within(&field.name))
                 };
                 if let Some(lost) = fields.iter().find(|column| !record.iter().any(|of| &of.name == column.name())) {
-                    return Err(Flaw::of("the schema has no such field").within(lost.name()));
+                    return Err(DecodeError::of("the schema has no such field").within(lost.name()));
                 }
                 Self::Row(record.iter().map(field).collect::<Result<_, _>>()?)
             }
@@ -137,18 +136,18 @@ impl Put {
         })
     }
 
-    fn union(schema: &Schema, branches: &[Id], of: &DataType) -> Result<Self, Flaw> {
+    fn union(schema: &Schema, branches: &[Id], of: &DataType) -> Result<Self, DecodeError> {
         let mut null = None;
         let mut fitting = Vec::new();
-        let mut first_flaw = None;
+        let mut first_error = None;
         for (index, &branch) in (0..).zip(branches) {
             match Self::new(schema, branch, of) {
                 Ok(Self::Null) => null = Some(index),
                 Ok(put) => fitting.push((!put.is_exact(schema.of(branch), of), index, put)),
-                Err(flaw) => first_flaw = first_flaw.or(Some(flaw)),
+                Err(flaw) => first_error = first_error.or(Some(flaw)),
             }
         }
-        if let Some(flaw) = first_flaw
+        if let Some(flaw) = first_error
             && fitting.is_empty()
         {
             return Err(flaw);
@@ -174,7 +173,7 @@ impl Put {
     ///
     /// # Errors
     /// If the schema has no such value.
-    pub(super) fn write(&self, array: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    pub(super) fn write(&self, array: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         match self {
             Self::Union(null, _) if array.is_null(row) => push_long(null.ok_or_else(missing)?, out),
             Self::Union(_, branches) => return write_branch(branches, array, row, out),
@@ -186,7 +185,7 @@ impl Put {
                 let value = integer(array, row).and_then(|value| value.checked_mul(*times));
                 let value = value.map(|value| value.div_euclid(*per));
                 let fits = value.filter(|value| !is_int || i32::try_from(*value).is_ok());
-                push_long(fits.ok_or_else(|| Flaw::of("a value is out of the range that the schema has"))?, out);
+                push_long(fits.ok_or_else(|| DecodeError::of("a value is out of the range that the schema has"))?, out);
             }
             Self::Float => out.extend_from_slice(&array.as_primitive::<Float32Type>().value(row).to_le_bytes()),
             Self::Double => {
@@ -201,14 +200,19 @@ impl Put {
             Self::Symbol(symbols) => {
                 let text = text(array, row);
                 let symbol = symbols.get(text);
-                push_long(*symbol.ok_or_else(|| Flaw::of(format!("'{text}' is no symbol of the schema's enum")))?, out);
+                push_long(
+                    *symbol.ok_or_else(|| DecodeError::of(format!("'{text}' is no symbol of the schema's enum")))?,
+                    out,
+                );
             }
             Self::Bytes(size) => {
                 let bytes = array.as_binary::<i32>().value(row);
                 match size {
                     None => push_bytes(bytes, out),
                     Some(size) if *size == bytes.len() => out.extend_from_slice(bytes),
-                    Some(size) => return Err(Flaw::of(format!("the schema has {size} bytes, not {}", bytes.len()))),
+                    Some(size) => {
+                        return Err(DecodeError::of(format!("the schema has {size} bytes, not {}", bytes.len())));
+                    }
                 }
             }
             Self::Decimal { size, scale, limit } => push_decimal(unscaled(array, row, *scale, *limit)?, *size, out)?,
@@ -216,11 +220,11 @@ impl Put {
                 let rows = array.as_struct();
                 for (name, field) in fields {
                     match field {
-                        Part::Column(column, put) => {
+                        FieldSource::Column(column, put) => {
                             let put = put.write(rows.column(*column).as_ref(), row, out);
                             put.map_err(|flaw| flaw.within(name))?;
                         }
-                        Part::Default(default) => out.extend_from_slice(default),
+                        FieldSource::Default(default) => out.extend_from_slice(default),
                     }
                 }
             }
@@ -249,30 +253,30 @@ impl Put {
 }
 
 /// Appends a value as the first branch of a union that can hold it.
-fn write_branch(branches: &[(i64, Put)], array: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), Flaw> {
+fn write_branch(branches: &[(i64, Put)], array: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let start = out.len();
-    let mut first_flaw = None;
+    let mut first_error = None;
     for (index, put) in branches {
         push_long(*index, out);
         let Err(flaw) = put.write(array, row, out) else { return Ok(()) };
-        first_flaw = first_flaw.or(Some(flaw));
+        first_error = first_error.or(Some(flaw));
         out.truncate(start);
     }
-    Err(first_flaw.unwrap_or_else(only_null))
+    Err(first_error.unwrap_or_else(only_null))
 }
 
-fn uuid(text: &str) -> Result<[u8; 16], Flaw> {
+fn uuid(text: &str) -> Result<[u8; 16], DecodeError> {
     let is_well_formed = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.starts_with('+');
     let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| is_well_formed);
-    number.map(u128::to_be_bytes).ok_or_else(|| Flaw::of(format!("'{text}' is not a UUID")))
+    number.map(u128::to_be_bytes).ok_or_else(|| DecodeError::of(format!("'{text}' is not a UUID")))
 }
 
-fn only_null() -> Flaw {
-    Flaw::of("a value where the schema allows only null")
+fn only_null() -> DecodeError {
+    DecodeError::of("a value where the schema allows only null")
 }
 
-fn missing() -> Flaw {
-    Flaw::of("a NULL, which the schema does not have")
+fn missing() -> DecodeError {
+    DecodeError::of("a NULL, which the schema does not have")
 }
 
 /// The elements of an array or map come behind their count, and a zero behind them; of none there is only that.
@@ -283,14 +287,14 @@ pub(super) fn push_count(count: usize, out: &mut Vec<u8>) {
 }
 
 /// The unscaled value of a decimal at the scale of the schema.
-fn unscaled(array: &dyn Array, row: usize, scale: i8, limit: u128) -> Result<i128, Flaw> {
+fn unscaled(array: &dyn Array, row: usize, scale: i8, limit: u128) -> Result<i128, DecodeError> {
     let DataType::Decimal128(_, from) = array.data_type() else { return Err(missing()) };
     let digits = rescaled(array.as_primitive::<Decimal128Type>().value(row), *from, scale);
     let digits = digits.filter(|digits| digits.unsigned_abs() < limit);
-    digits.ok_or_else(|| Flaw::of("a value has more digits than the precision of the schema's decimal"))
+    digits.ok_or_else(|| DecodeError::of("a value has more digits than the precision of the schema's decimal"))
 }
 
-fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Result<(), Flaw> {
+fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let bytes = unscaled.to_be_bytes();
     // As few as tell its sign.
     let shortest = (1..=16).find(|length| integer_of(&bytes[16 - length..]) == integer_of(&bytes)).unwrap_or(16);
@@ -301,7 +305,7 @@ fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Resul
             out.extend(std::iter::repeat_n(sign, size.saturating_sub(16)));
             out.extend_from_slice(&bytes[16 - size.min(16)..]);
         }
-        Some(_) => return Err(Flaw::of("a value has more digits than the schema has room for")),
+        Some(_) => return Err(DecodeError::of("a value has more digits than the schema has room for")),
     }
     Ok(())
 }

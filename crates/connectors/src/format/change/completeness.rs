@@ -16,7 +16,7 @@ use super::added_rows::{AddedRows, Comparison};
 use super::default_padding::DefaultPadding;
 use super::{ChangeEvent, Content, Image, ImageField, Operation, Producer, option_key, warnings};
 use crate::format::rows::Rows;
-use crate::format::{Flaw, setting};
+use crate::format::{DecodeError, setting};
 
 /// The number of distinct sparse rows that a reader remembers. They take about 2 MB.
 const SPARSE_ROWS_MAX: usize = 100_000;
@@ -119,12 +119,12 @@ impl CompletenessCheck {
     }
 
     /// The error for a partial row. The record is well formed, so it is never skipped.
-    pub(super) fn partial_row(&self, image: Image, reason: &str) -> Flaw {
+    pub(super) fn partial_row(&self, image: Image, reason: &str) -> DecodeError {
         let hint = if image == Image::Before { &self.hint_with_upsert } else { &self.hint };
-        Flaw::of(reason).of_table().with_hint(hint)
+        DecodeError::of(reason).of_table().with_hint(hint)
     }
 
-    fn lacks_value(&self, image: Image, column: &str) -> Flaw {
+    fn lacks_value(&self, image: Image, column: &str) -> DecodeError {
         let reason = if image == Image::Before { OLD_ROW_LACKS_VALUE } else { NEW_ROW_LACKS_VALUE };
         self.partial_row(image, reason).within(column)
     }
@@ -137,7 +137,7 @@ impl CompletenessCheck {
         &mut self,
         new: &DecodedImage<'_, impl ChangeEvent>,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let event = new.event;
         if new.has_all_columns || !self.is_enabled {
             self.has_seen_all_columns = true;
@@ -201,7 +201,7 @@ impl CompletenessCheck {
         &mut self,
         old: &DecodedImage<'_, impl ChangeEvent>,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let &DecodedImage { operation, event, has_all_columns } = old;
         if !self.is_enabled {
             return Ok(());
@@ -251,7 +251,7 @@ impl CompletenessCheck {
         is_sparse: bool,
         event: &impl ChangeEvent,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let is_delete = operation == Operation::Delete;
         if let Comparison::LacksValue(column) = comparison {
             let name = rows.columns.all[column].name();
@@ -291,7 +291,7 @@ impl CompletenessCheck {
     ///
     /// # Errors
     /// Unless the row is known to be unchanged: MySQL's minimal row image also has no previous values.
-    pub(super) fn check_unchanged_row(&mut self, event: &impl ChangeEvent, rows: &Rows) -> Result<(), Flaw> {
+    pub(super) fn check_unchanged_row(&mut self, event: &impl ChangeEvent, rows: &Rows) -> Result<(), DecodeError> {
         if self.is_enabled && self.added.retract(event, rows) != Comparison::Equal {
             return Err(self.partial_row(Image::Before, "the event does not contain the old row"));
         }
@@ -302,7 +302,7 @@ impl CompletenessCheck {
     ///
     /// # Errors
     /// If the key and all columns that the query reads are blank, although another field has a value.
-    pub(super) fn check_deleted_key(&self, event: &impl ChangeEvent, rows: &mut Rows) -> Result<(), Flaw> {
+    pub(super) fn check_deleted_key(&self, event: &impl ChangeEvent, rows: &mut Rows) -> Result<(), DecodeError> {
         if !self.is_enabled || self.keys.is_empty() {
             return Ok(());
         }
@@ -321,7 +321,7 @@ impl CompletenessCheck {
             return Ok(());
         }
         if self.may_be_sparse(rows) {
-            return Err(Flaw::of("the old row has no value in its key").of_table().with_hint(&self.hint));
+            return Err(DecodeError::of("the old row has no value in its key").of_table().with_hint(&self.hint));
         }
         rows.warn_once(warnings::KEY_MAY_BE_PADDING);
         Ok(())
@@ -331,11 +331,11 @@ impl CompletenessCheck {
     /// A partial row can violate `NOT NULL`, but it must not be skipped as malformed.
     pub(super) fn explain_decode_error(
         &mut self,
-        flaw: Flaw,
+        flaw: DecodeError,
         operation: Operation,
         image: Image,
         event: &impl ChangeEvent,
-    ) -> Flaw {
+    ) -> DecodeError {
         if !self.is_enabled || !event.all_fields(image, |_| true) {
             return flaw;
         }
@@ -363,7 +363,7 @@ impl CompletenessCheck {
         flaw
     }
 
-    fn key_only(&self) -> Flaw {
+    fn key_only(&self) -> DecodeError {
         self.partial_row(Image::Before, "the old row has values only in its key")
     }
 
@@ -479,7 +479,7 @@ impl CompletenessCheck {
     }
 
     /// Rejects the image of the last [`Self::find_columns`] if it omits a column that may have a value.
-    fn check_omitted_columns(&self, image: Image) -> Result<(), Flaw> {
+    fn check_omitted_columns(&self, image: Image) -> Result<(), DecodeError> {
         let is_partial = |column: usize| match self.producer {
             // GoldenGate omits unchanged columns by default.
             Producer::GoldenGate => self.may_exist(column),
@@ -494,7 +494,7 @@ impl CompletenessCheck {
     }
 
     /// Rejects an old row that omits a column of the new row, even if the update is the first event that this reader sees.
-    fn check_against_new_row(&self, event: &impl ChangeEvent) -> Result<(), Flaw> {
+    fn check_against_new_row(&self, event: &impl ChangeEvent) -> Result<(), DecodeError> {
         let mut result = Ok(());
         event.all_fields(Image::After, |field| {
             let is_missing = |column: &usize| !self.is_present[*column] && !self.history[*column].was_omitted;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::format::columns::{Values, Written};
+use crate::format::columns::{ValueEncoding, Values};
 use crate::format::times::{SECONDS_A_DAY, Units};
 use crate::format::{Column, Columns};
 
@@ -11,11 +11,11 @@ pub(super) struct ConnectSchema {
     /// The text of the previous event's schema, which rarely changes.
     current: String,
     /// The encoding of the columns for which the schema specifies none.
-    default: Written,
+    default: ValueEncoding,
 }
 
 impl ConnectSchema {
-    pub(super) fn new(default: Written) -> Self {
+    pub(super) fn new(default: ValueEncoding) -> Self {
         Self { current: String::new(), default }
     }
 
@@ -39,13 +39,13 @@ impl ConnectSchema {
     fn configure(&self, column: &mut Column, schema: &Value) {
         let name = schema["name"].as_str().unwrap_or_default();
         let name = name.strip_prefix("io.debezium.time.").or(name.strip_prefix("org.apache.kafka.connect.data."));
-        let counting = |per_day: i64| Written::Counting(Units::all(per_day));
+        let counting = |per_day: i64| ValueEncoding::Counting(Units::all(per_day));
         let written = match name {
             Some("Date") => counting(1),
             Some("Time" | "Timestamp") => counting(SECONDS_A_DAY * 1000),
             Some("MicroTime" | "MicroTimestamp") => counting(SECONDS_A_DAY * 1_000_000),
             Some("NanoTime" | "NanoTimestamp") => counting(SECONDS_A_DAY * 1_000_000_000),
-            Some("Decimal") if column.is_numeric() => scale(schema).map_or(self.default, Written::Unscaled),
+            Some("Decimal") if column.is_numeric() => scale(schema).map_or(self.default, ValueEncoding::Unscaled),
             _ => self.default,
         };
         column.expect(written);

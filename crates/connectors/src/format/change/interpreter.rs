@@ -14,7 +14,7 @@ use weir_types::graph::ConnectorSpec;
 use super::completeness::{CompletenessCheck, DecodedImage};
 use super::values::Placeholder;
 use super::{ChangeEvent, Image, Operation, is_envelope_column, option_key, warnings};
-use crate::format::Flaw;
+use crate::format::DecodeError;
 use crate::format::rows::Rows;
 
 /// Turns the events of one table into changelog rows.
@@ -67,9 +67,9 @@ impl Interpreter {
         operation: Operation,
         event: &mut impl ChangeEvent,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         if matches!(operation, Operation::Insert | Operation::Update) && !event.has(Image::After) {
-            return Err(Flaw::of("the event does not contain the new row"));
+            return Err(DecodeError::of("the event does not contain the new row"));
         }
         match (operation, self.delete_marker) {
             (Operation::Insert, _) => self.add(operation, event, rows),
@@ -94,7 +94,7 @@ impl Interpreter {
     ///
     /// # Errors
     /// As [`Self::apply`].
-    pub(super) fn apply_unchanged(&mut self, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), Flaw> {
+    pub(super) fn apply_unchanged(&mut self, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), DecodeError> {
         if !self.is_upsert() {
             self.decode(Operation::Update, Image::Before, event, rows)?;
             self.completeness.check_unchanged_row(event, rows)?;
@@ -110,12 +110,12 @@ impl Interpreter {
         image: Image,
         event: &mut impl ChangeEvent,
         rows: &mut Rows,
-    ) -> Result<bool, Flaw> {
+    ) -> Result<bool, DecodeError> {
         event.decode(image, rows).map_err(|flaw| self.completeness.explain_decode_error(flaw, operation, image, event))
     }
 
     /// Appends the new row of an insert or an update.
-    fn add(&mut self, operation: Operation, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), Flaw> {
+    fn add(&mut self, operation: Operation, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), DecodeError> {
         let has_all_columns = self.decode(operation, Image::After, event, rows)?;
         self.restore_unchanged_values(operation, event, rows)?;
         self.completeness.check_new_row(&DecodedImage { operation, event: &*event, has_all_columns }, rows)?;
@@ -128,7 +128,12 @@ impl Interpreter {
     }
 
     /// Appends the retraction of the old row of an update or a delete.
-    fn retract(&mut self, operation: Operation, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<(), Flaw> {
+    fn retract(
+        &mut self,
+        operation: Operation,
+        event: &mut impl ChangeEvent,
+        rows: &mut Rows,
+    ) -> Result<(), DecodeError> {
         if !event.has(Image::Before) {
             return Err(self.completeness.partial_row(Image::Before, "the event does not contain the old row"));
         }
@@ -150,9 +155,9 @@ impl Interpreter {
         marker: usize,
         event: &mut impl ChangeEvent,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         if !event.has(Image::Before) {
-            return Err(Flaw::of("the event does not contain the key of the deleted row").of_table().with_hint(
+            return Err(DecodeError::of("the event does not contain the key of the deleted row").of_table().with_hint(
                 "Make the database log the key of deleted rows. In PostgreSQL, the table needs a primary key or a replica identity.",
             ));
         }
@@ -163,7 +168,7 @@ impl Interpreter {
     }
 
     /// Whether an update gives its row another key. The key columns serve as scratch space for the comparison.
-    fn changes_key(&mut self, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<bool, Flaw> {
+    fn changes_key(&mut self, event: &mut impl ChangeEvent, rows: &mut Rows) -> Result<bool, DecodeError> {
         let row = rows.len();
         for &index in &self.key_columns {
             let is_in_old_row = event.decode_column(Image::Before, index, rows).map_err(|flaw| {
@@ -186,7 +191,7 @@ impl Interpreter {
         operation: Operation,
         event: &mut impl ChangeEvent,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let Some(placeholder) = &self.placeholder else { return Ok(()) };
         let row = rows.len();
         for index in 0..rows.columns.all.len() {
@@ -210,9 +215,10 @@ impl Interpreter {
     }
 
     /// A truncate event does not list the rows that it removes, so a source cannot retract them.
-    fn truncate(&self, rows: &mut Rows) -> Result<(), Flaw> {
+    fn truncate(&self, rows: &mut Rows) -> Result<(), DecodeError> {
         if !self.ignores_truncate {
-            let flaw = Flaw::of("the table was emptied by TRUNCATE, and the event does not list the rows to retract");
+            let flaw =
+                DecodeError::of("the table was emptied by TRUNCATE, and the event does not list the rows to retract");
             return Err(flaw.of_table().with_hint(format!(
                 "Start the job without state from a position after this event, or set '{}' = 'true' to keep the removed rows in \
                  the results. DELETE, unlike TRUNCATE, produces an event for each row.",

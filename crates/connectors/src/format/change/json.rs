@@ -16,7 +16,7 @@ use crate::format::json::{self, Objects};
 use crate::format::json_text::Cursor;
 use crate::format::members::Member;
 use crate::format::rows::{Decoder, Read, Rows};
-use crate::format::{self, Columns, Flaw, check_types};
+use crate::format::{self, Columns, DecodeError, check_types};
 
 /// The members of Debezium's envelope that the single pass reads, and their indexes.
 const ENVELOPE: [&str; 4] = ["before", "after", "op", "source"];
@@ -88,11 +88,11 @@ struct DecodedEnvelope<'a> {
 }
 
 impl Read for EnvelopeReader {
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         self.read_text(json::text(record)?, rows)
     }
 
-    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let text = text.trim_ascii();
         if text.is_empty() || text == "null" {
             return Ok(());
@@ -166,23 +166,23 @@ impl EnvelopeReader {
         (has_expected_images && cursor.peek().is_none()).then_some(envelope)
     }
 
-    fn read_debezium(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_debezium(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let [before, after, op, source, payload] = members(text, ["before", "after", "op", "source", "payload"])?;
         let operation = match op {
             Some(op) => Operation::of_debezium(&unquoted(op))?,
             None if payload.is_some_and(has_op) => {
                 let hint = format!("These events include their schema: set '{DEBEZIUM_SCHEMA}' = 'true'.");
-                return Err(Flaw::of("the record has no 'op', but a 'payload'").of_table().with_hint(hint));
+                return Err(DecodeError::of("the record has no 'op', but a 'payload'").of_table().with_hint(hint));
             }
             None if is_debezium_notice(&member_names(text)?) => Operation::Notice,
-            None => return Err(Flaw::of("the record has no 'op'")),
+            None => return Err(DecodeError::of("the record has no 'op'")),
         };
         let before = before.map(JsonImage::Object);
         let after = after.map(JsonImage::Object);
         self.interpreter.apply(operation, &mut JsonEvent { before, after, source, objects: &mut self.objects }, rows)
     }
 
-    fn read_with_schema(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_with_schema(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let [schema, payload] = members(text, ["schema", "payload"])?;
         let Some(payload) = payload else {
             let is_tombstone = !all_members(text, |name, _| name != "payload")?;
@@ -190,7 +190,7 @@ impl EnvelopeReader {
                 return Ok(());
             }
             let hint = format!("If these events do not include their schema, remove '{DEBEZIUM_SCHEMA}'.");
-            let flaw = Flaw::of("the record has no 'payload'").with_hint(hint);
+            let flaw = DecodeError::of("the record has no 'payload'").with_hint(hint);
             return Err(if has_op(text) { flaw.of_table() } else { flaw });
         };
         if let Some(connect_schema) = &mut self.connect_schema {
@@ -201,9 +201,9 @@ impl EnvelopeReader {
         self.metadata.append(payload, schema, rows)
     }
 
-    fn read_golden_gate(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_golden_gate(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let [before, after, op] = members(text, ["before", "after", "op_type"])?;
-        let operation = match &*unquoted(op.ok_or_else(|| Flaw::of("the record has no 'op_type'"))?) {
+        let operation = match &*unquoted(op.ok_or_else(|| DecodeError::of("the record has no 'op_type'"))?) {
             "I" => Operation::Insert,
             "U" => Operation::Update,
             "D" => Operation::Delete,
@@ -226,7 +226,7 @@ impl EnvelopeReader {
     }
 
     /// Both put the rows in `data`, and the previous values of the changed columns in `old`. Canal has arrays of them.
-    fn read_canal_or_maxwell(&mut self, text: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn read_canal_or_maxwell(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let [data, old, kind, is_ddl, database, table, sql, mysql_types] =
             members(text, ["data", "old", "type", "isDdl", "database", "table", "sql", "mysqlType"])?;
         let is_included = |filter: &Option<Regex>, name: Option<&str>| {
@@ -235,7 +235,7 @@ impl EnvelopeReader {
         if !is_included(&self.databases, database) || !is_included(&self.tables, table) {
             return Ok(());
         }
-        let kind = unquoted(kind.ok_or_else(|| Flaw::of("the record has no 'type'"))?);
+        let kind = unquoted(kind.ok_or_else(|| DecodeError::of("the record has no 'type'"))?);
         let operation = canal_or_maxwell_operation(&kind, is_ddl == Some("true"))?;
         let mut event = JsonEvent { before: None, after: None, source: None, objects: &mut self.objects };
         if matches!(operation, Operation::Truncate | Operation::Notice) {
@@ -244,13 +244,15 @@ impl EnvelopeReader {
             }
             return self.interpreter.apply(operation, &mut event, rows);
         }
-        let data = elements(data.ok_or_else(|| Flaw::of("the record has no 'data'"))?)?;
+        let data = elements(data.ok_or_else(|| DecodeError::of("the record has no 'data'"))?)?;
         let old = old.map(elements).transpose()?.unwrap_or_default();
         if operation == Operation::Update && !self.interpreter.is_upsert() && !old.is_empty() && old.len() != data.len()
         {
-            return Err(Flaw::of("'old' does not have one element for each row of 'data'").of_table().with_hint(
-                "Declare a PRIMARY KEY and set 'changelog.mode' = 'upsert', which does not need the old rows.",
-            ));
+            return Err(DecodeError::of("'old' does not have one element for each row of 'data'")
+                .of_table()
+                .with_hint(
+                    "Declare a PRIMARY KEY and set 'changelog.mode' = 'upsert', which does not need the old rows.",
+                ));
         }
         // Only Canal itself writes `mysqlType`. Flink's sinks, and ours, write base64.
         if self.has_bytes && mysql_types.is_some() {
@@ -276,7 +278,7 @@ impl EnvelopeReader {
 }
 
 /// Without its schema, a Debezium decimal in the default encoding does not fit a DECIMAL column.
-fn with_decimal_hint(flaw: Flaw, columns: &Columns) -> Flaw {
+fn with_decimal_hint(flaw: DecodeError, columns: &Columns) -> DecodeError {
     let column = columns.all.iter().find(|column| column.name() == flaw.0.column);
     if flaw.0.hint.is_some() || !column.is_some_and(|column| matches!(column.data_type(), DataType::Decimal128(..))) {
         return flaw;
@@ -294,7 +296,7 @@ fn removes_partition(sql: &str) -> bool {
     words.windows(2).any(|pair| matches!(pair, ["TRUNCATE" | "DROP" | "EXCHANGE", "PARTITION"]))
 }
 
-fn member_names(object: &str) -> Result<Vec<String>, Flaw> {
+fn member_names(object: &str) -> Result<Vec<String>, DecodeError> {
     let mut names = Vec::new();
     all_members(object, |name, _| {
         names.push(name.to_owned());
@@ -303,7 +305,7 @@ fn member_names(object: &str) -> Result<Vec<String>, Flaw> {
     Ok(names)
 }
 
-fn canal_or_maxwell_operation(kind: &str, is_ddl: bool) -> Result<Operation, Flaw> {
+fn canal_or_maxwell_operation(kind: &str, is_ddl: bool) -> Result<Operation, DecodeError> {
     Ok(match kind.to_ascii_lowercase().as_str() {
         "truncate" => Operation::Truncate,
         _ if is_ddl => Operation::Notice,
@@ -328,14 +330,14 @@ fn has_op(text: &str) -> bool {
 }
 
 /// The text of the named members of a record, which must be exactly one object. A member that is `null` counts as missing.
-fn members<'a, const N: usize>(record: &'a str, names: [&str; N]) -> Result<[Option<&'a str>; N], Flaw> {
+fn members<'a, const N: usize>(record: &'a str, names: [&str; N]) -> Result<[Option<&'a str>; N], DecodeError> {
     let mut cursor = Cursor::new(record);
     let values = cursor.members(names)?;
-    if cursor.peek().is_some() { Err(Flaw::of("not exactly one JSON object")) } else { Ok(values) }
+    if cursor.peek().is_some() { Err(DecodeError::of("not exactly one JSON object")) } else { Ok(values) }
 }
 
 /// The elements of an array, or the value itself if it is not an array.
-fn elements(text: &str) -> Result<Vec<&str>, Flaw> {
+fn elements(text: &str) -> Result<Vec<&str>, DecodeError> {
     let mut cursor = Cursor::new(text);
     if cursor.peek() != Some(b'[') {
         return Ok(vec![text]);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{ChangeEvent, Content, Image, ImageField, is_zero_text};
-use crate::format::Flaw;
+use crate::format::DecodeError;
 use crate::format::json::Objects;
 use crate::format::json_text::Cursor;
 use crate::format::rows::Rows;
@@ -53,7 +53,7 @@ impl<'a> JsonEvent<'a> {
     }
 
     /// Appends an image column by column, which is slow. Returns false if it lacks a column.
-    fn decode_by_column(&mut self, image: Image, rows: &mut Rows) -> Result<bool, Flaw> {
+    fn decode_by_column(&mut self, image: Image, rows: &mut Rows) -> Result<bool, DecodeError> {
         let mut has_all_columns = true;
         for column in 0..rows.columns.all.len() {
             if !self.decode_column(image, column, rows)? {
@@ -65,7 +65,7 @@ impl<'a> JsonEvent<'a> {
     }
 
     /// Replaces the values of the current row with the members of an object.
-    fn override_columns(&mut self, overrides: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn override_columns(&mut self, overrides: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         let row = rows.len();
         let count = rows.columns.all.len();
         let mut cursor = at_object(overrides)?;
@@ -93,10 +93,10 @@ impl ChangeEvent for JsonEvent<'_> {
     }
 
     #[inline]
-    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, Flaw> {
+    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, DecodeError> {
         let row = rows.len();
         match self.image(image) {
-            None => Err(Flaw::of("the event does not contain the row")),
+            None => Err(DecodeError::of("the event does not contain the row")),
             Some(JsonImage::Decoded { has_all_columns, .. }) => Ok(has_all_columns),
             Some(JsonImage::Object(object)) => decode_object(self.objects, &mut at_object(object)?, row, rows),
             Some(JsonImage::Merged { object, overrides }) => {
@@ -111,7 +111,7 @@ impl ChangeEvent for JsonEvent<'_> {
         }
     }
 
-    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, Flaw> {
+    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, DecodeError> {
         let column = &mut rows.columns.all[column];
         for object in self.image(image).into_iter().flat_map(JsonImage::objects).rev() {
             let mut found = None;
@@ -163,7 +163,7 @@ pub(super) fn decode_object(
     cursor: &mut Cursor<'_>,
     row: usize,
     rows: &mut Rows,
-) -> Result<bool, Flaw> {
+) -> Result<bool, DecodeError> {
     objects.lacked_column = false;
     objects.object(&mut rows.columns, row, cursor, &mut rows.misfits)?;
     Ok(!objects.lacked_column)
@@ -180,13 +180,20 @@ pub(super) fn unquoted(value: &str) -> Cow<'_, str> {
     }
 }
 
-fn at_object(text: &str) -> Result<Cursor<'_>, Flaw> {
+fn at_object(text: &str) -> Result<Cursor<'_>, DecodeError> {
     let mut cursor = Cursor::new(text);
-    if cursor.peek() == Some(b'{') { Ok(cursor) } else { Err(Flaw::of("a row of the event is not a JSON object")) }
+    if cursor.peek() == Some(b'{') {
+        Ok(cursor)
+    } else {
+        Err(DecodeError::of("a row of the event is not a JSON object"))
+    }
 }
 
 /// Whether `test` holds for the name and the text of every member of an object.
-pub(super) fn all_members<'a>(object: &'a str, mut test: impl FnMut(&str, &'a str) -> bool) -> Result<bool, Flaw> {
+pub(super) fn all_members<'a>(
+    object: &'a str,
+    mut test: impl FnMut(&str, &'a str) -> bool,
+) -> Result<bool, DecodeError> {
     let mut cursor = at_object(object)?;
     let mut unescaped = String::new();
     cursor.pass();

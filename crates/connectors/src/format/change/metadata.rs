@@ -9,12 +9,12 @@ use weir_types::{Error, Result};
 
 use super::json_event::all_members;
 use super::{Producer, is_envelope_column};
-use crate::format::columns::Written;
+use crate::format::columns::ValueEncoding;
 use crate::format::json::Objects;
 use crate::format::json_text::Cursor;
 use crate::format::rows::Rows;
 use crate::format::times::{SECONDS_A_DAY, Units};
-use crate::format::{self, Flaw};
+use crate::format::{self, DecodeError};
 
 const COLUMN_PREFIX: &str = "$metadata:";
 
@@ -71,7 +71,7 @@ pub(in crate::format) struct MetadataReader {
     /// The index of each metadata column among the envelope columns, and the location of its value.
     columns: Vec<(usize, Location)>,
     /// The unit of timestamps that are numbers.
-    timestamps: Written,
+    timestamps: ValueEncoding,
     objects: Objects,
 }
 
@@ -91,7 +91,7 @@ impl MetadataReader {
         let per_second = if producer == Producer::Maxwell { 1 } else { 1000 };
         Ok(Self {
             columns,
-            timestamps: Written::Counting(Units::all(SECONDS_A_DAY * per_second)),
+            timestamps: ValueEncoding::Counting(Units::all(SECONDS_A_DAY * per_second)),
             objects: Objects::default(),
         })
     }
@@ -111,7 +111,7 @@ impl MetadataReader {
         envelope: &str,
         schema: Option<&str>,
         rows: &mut Rows,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         if self.is_empty() {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl MetadataReader {
         self.columns.iter().try_for_each(|(index, _)| fill(&mut self.objects, self.timestamps, *index, None, rows))
     }
 
-    fn append_member(&mut self, name: &str, value: &str, rows: &mut Rows) -> Result<(), Flaw> {
+    fn append_member(&mut self, name: &str, value: &str, rows: &mut Rows) -> Result<(), DecodeError> {
         for &(index, location) in &self.columns {
             let value = match location {
                 Location::Member(member) if member == name => Some(value),
@@ -147,11 +147,11 @@ impl MetadataReader {
 /// Gives this JSON value, or NULL, to all rows that have no value in the envelope column yet.
 fn fill(
     objects: &mut Objects,
-    timestamps: Written,
+    timestamps: ValueEncoding,
     index: usize,
     value: Option<&str>,
     rows: &mut Rows,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeError> {
     let count = rows.len();
     let column = &mut rows.envelope.all[index];
     column.expect(timestamps);

@@ -30,7 +30,7 @@ pub(super) use self::interpreter::Interpreter;
 pub(super) use self::values::is_zero_text;
 use self::values::{Placeholder, standard_spelling};
 use super::rows::{Decoder, Dialect, Read, Rows};
-use super::{Flaw, ignore_option};
+use super::{DecodeError, ignore_option};
 
 /// The effect of an event on its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl Operation {
     ///
     /// # Errors
     /// If the operation is unknown.
-    pub(super) fn of_debezium(op: &str) -> Result<Self, Flaw> {
+    pub(super) fn of_debezium(op: &str) -> Result<Self, DecodeError> {
         Ok(match op {
             "c" | "r" => Self::Insert,
             "u" => Self::Update,
@@ -70,8 +70,8 @@ pub(super) fn is_debezium_notice(fields: &[impl AsRef<str>]) -> bool {
     (is_heartbeat || is_schema_change || is_message || is_transaction) && !has("before") && !has("after")
 }
 
-fn unknown_operation(name: &str) -> Flaw {
-    Flaw::of(format!("the operation '{name}' is unknown"))
+fn unknown_operation(name: &str) -> DecodeError {
+    DecodeError::of(format!("the operation '{name}' is unknown"))
 }
 
 /// One of the two versions of a row that an event can contain.
@@ -87,10 +87,10 @@ pub(super) trait ChangeEvent {
     fn has(&self, image: Image) -> bool;
 
     /// Appends the image to all columns, without ending the row. Returns false if the image may lack a field for some column.
-    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, Flaw>;
+    fn decode(&mut self, image: Image, rows: &mut Rows) -> Result<bool, DecodeError>;
 
     /// Appends one value of the image to its column. Returns false, and appends nothing, if the image lacks the field.
-    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, Flaw>;
+    fn decode_column(&mut self, image: Image, column: usize, rows: &mut Rows) -> Result<bool, DecodeError>;
 
     /// Whether `test` holds for every field of the image, including those that the query does not read. Stops at the first failure.
     fn all_fields(&self, image: Image, test: impl FnMut(ImageField<'_>) -> bool) -> bool;

@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 use super::{ChangeEvent, Image, Producer, option_key};
 use crate::format::columns::{Count, Values};
 use crate::format::rows::Rows;
-use crate::format::{Column, Flaw, scalars};
+use crate::format::{Column, DecodeError, scalars};
 
 const DEFAULT_PLACEHOLDER: &str = "__debezium_unavailable_value";
 /// The name-based UUID of the default placeholder, which Debezium puts into arrays of UUIDs.
@@ -145,9 +145,9 @@ impl Placeholder {
     }
 
     /// The error for a placeholder whose real value is not in the event. The record is well formed, so it is never skipped.
-    pub(super) fn unavailable(&self, column: &Column) -> Flaw {
+    pub(super) fn unavailable(&self, column: &Column) -> DecodeError {
         let reason = format!("the event has the placeholder '{}' instead of an unchanged long value", self.text);
-        Flaw::of(reason).within(column.name()).of_table().with_hint(
+        DecodeError::of(reason).within(column.name()).of_table().with_hint(
             "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL. Or enable Debezium's ReselectColumnsPostProcessor, or do not \
              read this column.",
         )

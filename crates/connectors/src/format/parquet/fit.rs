@@ -13,7 +13,7 @@ use weir_functions::time::per_second;
 use weir_functions::types;
 
 use super::footer::UUID_KEY;
-use crate::format::Flaw;
+use crate::format::DecodeError;
 use crate::format::scalars::fits_float;
 
 /// Where a field is: under its name, or else under the same letters in another case, as Hive writes them.
@@ -68,7 +68,7 @@ pub(super) fn collection_parts(data_type: &DataType) -> &[FieldRef] {
 ///
 /// # Errors
 /// For a field whose values are none of its type.
-pub(super) fn fields(rows: &StructArray, wanted: &Fields) -> Result<StructArray, Flaw> {
+pub(super) fn fields(rows: &StructArray, wanted: &Fields) -> Result<StructArray, DecodeError> {
     let column = |field: &Field| match place(rows.fields(), field.name()) {
         Some(place) => column(rows.column(place), &rows.fields()[place], field.data_type())
             .map_err(|flaw| flaw.within(field.name())),
@@ -77,14 +77,14 @@ pub(super) fn fields(rows: &StructArray, wanted: &Fields) -> Result<StructArray,
     let columns = wanted.iter().map(|field| column(field)).collect::<Result<Vec<_>, _>>()?;
     for (field, column) in wanted.iter().zip(&columns).filter(|(field, _)| !field.is_nullable()) {
         if column.null_count() > 0 && (0..rows.len()).any(|row| column.is_null(row) && rows.is_valid(row)) {
-            return Err(Flaw::of("the column is NOT NULL").within(field.name()));
+            return Err(DecodeError::of("the column is NOT NULL").within(field.name()));
         }
     }
     StructArray::try_new_with_length(wanted.clone(), columns, rows.nulls().cloned(), rows.len()).map_err(flaw)
 }
 
 /// Converts the values of the field `source` to the type `wanted`.
-fn column(values: &ArrayRef, source: &Field, wanted: &DataType) -> Result<ArrayRef, Flaw> {
+fn column(values: &ArrayRef, source: &Field, wanted: &DataType) -> Result<ArrayRef, DecodeError> {
     use DataType::{
         Decimal128, Decimal256, FixedSizeBinary, Float32, Float64, Int64, List, Map, Null, Struct, Timestamp, Utf8,
         Utf8View,
@@ -152,25 +152,29 @@ fn uuid_strings(uuids: &ArrayRef) -> ArrayRef {
 }
 
 /// Rounds doubles to floats. Arrow's cast would turn a value that overflows into infinity.
-fn narrowed_floats(doubles: &ArrayRef) -> Result<ArrayRef, Flaw> {
+fn narrowed_floats(doubles: &ArrayRef) -> Result<ArrayRef, DecodeError> {
     let floats = doubles.as_primitive::<Float64Type>().try_unary::<_, Float32Type, _>(|value| {
-        if fits_float(value) { Ok(value as f32) } else { Err(Flaw::of(format!("{value:e} is out of range for FLOAT"))) }
+        if fits_float(value) {
+            Ok(value as f32)
+        } else {
+            Err(DecodeError::of(format!("{value:e} is out of range for FLOAT")))
+        }
     })?;
     Ok(Arc::new(floats))
 }
 
 /// Rounds the shortest decimal form of each double half up, as SQL's CAST does. Arrow's cast multiplies in floating point,
 /// which changes digits.
-fn rounded_decimals(doubles: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef, Flaw> {
+fn rounded_decimals(doubles: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef, DecodeError> {
     let decimals = doubles.as_primitive::<Float64Type>().try_unary::<_, Decimal128Type, _>(|value| {
         weir_functions::read_decimal(&format!("{value:e}"), precision, scale)
-            .ok_or_else(|| Flaw::of(format!("{value:e} is out of range for DECIMAL({precision}, {scale})")))
+            .ok_or_else(|| DecodeError::of(format!("{value:e} is out of range for DECIMAL({precision}, {scale})")))
     })?;
     Ok(Arc::new(decimals.with_precision_and_scale(precision, scale).map_err(flaw)?))
 }
 
 /// Converts integers to FLOAT or DOUBLE, unless one of them would be rounded.
-fn exact_floats(integers: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, Flaw> {
+fn exact_floats(integers: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, DecodeError> {
     let is_single = *wanted == DataType::Float32;
     let integers = cast(integers, &DataType::Decimal128(38, 0))?;
     let doubles = integers.as_primitive::<Decimal128Type>().try_unary::<_, Float64Type, _>(|integer| {
@@ -178,7 +182,7 @@ fn exact_floats(integers: &ArrayRef, wanted: &DataType) -> Result<ArrayRef, Flaw
         if float as i128 == integer {
             return Ok(float);
         }
-        Err(Flaw::of(format!("{integer} cannot be stored exactly as a {}", types::name(wanted))))
+        Err(DecodeError::of(format!("{integer} cannot be stored exactly as a {}", types::name(wanted))))
     })?;
     cast(&(Arc::new(doubles) as ArrayRef), wanted)
 }
@@ -197,27 +201,27 @@ fn is_convertible(found: &DataType, wanted: &DataType) -> bool {
 }
 
 /// Counts of one unit as those of another, without what is finer.
-fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Array + use<>, Flaw> {
+fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Array + use<>, DecodeError> {
     let (counts, from, to) = (counts.as_primitive::<Int64Type>(), per_second(from), per_second(to));
     if from >= to {
         return Ok(counts.unary::<_, Int64Type>(|count| count.div_euclid(from / to)));
     }
     counts.try_unary(|count| {
-        count.checked_mul(to / from).ok_or_else(|| Flaw::of("a time lies beyond the years of its type"))
+        count.checked_mul(to / from).ok_or_else(|| DecodeError::of("a time lies beyond the years of its type"))
     })
 }
 
-fn cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, Flaw> {
+fn cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, DecodeError> {
     cast_with_options(values, to, &CastOptions { safe: false, ..CastOptions::default() }).map_err(flaw)
 }
 
-fn misfit(values: &ArrayRef, wanted: &DataType) -> Flaw {
-    Flaw::of(format!("the file has {}, the table {}", types::name(values.data_type()), types::name(wanted)))
+fn misfit(values: &ArrayRef, wanted: &DataType) -> DecodeError {
+    DecodeError::of(format!("the file has {}, the table {}", types::name(values.data_type()), types::name(wanted)))
 }
 
-pub(super) fn flaw(error: ArrowError) -> Flaw {
+pub(super) fn flaw(error: ArrowError) -> DecodeError {
     match error {
-        ArrowError::InvalidArgumentError(reason) | ArrowError::CastError(reason) => Flaw::of(reason),
-        other => Flaw::of(other.to_string()),
+        ArrowError::InvalidArgumentError(reason) | ArrowError::CastError(reason) => DecodeError::of(reason),
+        other => DecodeError::of(other.to_string()),
     }
 }

@@ -13,7 +13,7 @@ use parquet::file::metadata::RowGroupMetaData;
 use weir_types::{Code, Error, Result};
 
 use super::{calendar, fit, footer};
-use crate::format::Flaw;
+use crate::format::DecodeError;
 
 /// Bytes of a batch, about.
 const BATCH_BYTES: u64 = 4 << 20;
@@ -118,7 +118,7 @@ impl Reader {
         })
     }
 
-    fn fitted(&self, read: RecordBatch) -> Result<RecordBatch, Flaw> {
+    fn fitted(&self, read: RecordBatch) -> Result<RecordBatch, DecodeError> {
         let rows = fit::fields(&StructArray::from(read), self.wanted.fields())?;
         for (field, column) in self.wanted.fields().iter().zip(rows.columns()) {
             weir_functions::calendar::check(column).map_err(|error| fit::flaw(error).within(field.name()))?;

@@ -10,7 +10,7 @@ use prost_reflect::MessageDescriptor;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
-use super::super::Flaw;
+use super::super::DecodeError;
 use super::wire::{Input, unzigzag};
 
 /// The option that lists the headers of the table's message.
@@ -109,7 +109,7 @@ impl ListedSchemas {
     /// # Errors
     /// If it may name another message type, whose fields would be read into the wrong columns.
     #[inline]
-    pub(super) fn check(&mut self, header: &Header<'_>, warnings: &mut Vec<&'static str>) -> Result<(), Flaw> {
+    pub(super) fn check(&mut self, header: &Header<'_>, warnings: &mut Vec<&'static str>) -> Result<(), DecodeError> {
         if !self.accepted.iter().any(|accepted| self.matches(accepted, header)) {
             // The warning is reported only if the record is skipped; otherwise the job fails.
             self.warn(SKIPPED_MESSAGES, warnings);
@@ -147,7 +147,7 @@ impl ListedSchemas {
     }
 
     #[cold]
-    fn other_message(&self, header: &Header<'_>) -> Flaw {
+    fn other_message(&self, header: &Header<'_>) -> DecodeError {
         let found: Vec<i64> = header.indexes().collect();
         let schema_id = header.schema_id;
         let is_compared_with_file = self.accepted.iter().any(|accepted| {
@@ -162,7 +162,7 @@ impl ListedSchemas {
             format!("but {} is message {expected:?} of its file", self.name)
         };
         let indexes: Vec<String> = found.iter().map(i64::to_string).collect();
-        Flaw::of(format!(
+        DecodeError::of(format!(
             "the Confluent Schema Registry header names message {found:?} of schema {schema_id}, {problem}"
         ))
         .with_hint(format!(
@@ -178,7 +178,7 @@ impl ListedSchemas {
 /// # Errors
 /// If the header is damaged.
 #[inline]
-pub(super) fn split(record: &[u8]) -> Result<(Option<Header<'_>>, &[u8]), Flaw> {
+pub(super) fn split(record: &[u8]) -> Result<(Option<Header<'_>>, &[u8]), DecodeError> {
     let [0, rest @ ..] = record else { return Ok((None, record)) };
     let mut input = Input(rest);
     let header = Header::read(&mut input).ok_or_else(damaged)?;
@@ -213,6 +213,8 @@ impl<'a> Header<'a> {
     }
 }
 
-fn damaged() -> Flaw {
-    Flaw::of("the record begins with a zero byte, but not with a valid Confluent Schema Registry header for Protobuf")
+fn damaged() -> DecodeError {
+    DecodeError::of(
+        "the record begins with a zero byte, but not with a valid Confluent Schema Registry header for Protobuf",
+    )
 }

@@ -10,7 +10,7 @@ use std::hash::Hash;
 use prost_reflect::MessageDescriptor;
 
 use super::super::columns::Values;
-use super::super::{Column, Flaw};
+use super::super::{Column, DecodeError};
 use super::wire::{FIXED_32, FIXED_64, GROUP, GROUP_END, Input, LENGTH, VARINT, push_tag, push_varint};
 
 /// Up to this many keys of a map are compared pairwise, which needs no allocation.
@@ -19,7 +19,7 @@ const PAIRWISE_KEYS_MAX: usize = 24;
 /// Rewrites a message so that each singular field, `oneof` and map key occurs at most once. Nested messages are
 /// concatenated, but not normalized themselves. Unknown fields are dropped.
 #[cold]
-pub(super) fn normalize(descriptor: &MessageDescriptor, message: &[u8]) -> Result<Vec<u8>, Flaw> {
+pub(super) fn normalize(descriptor: &MessageDescriptor, message: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut out = Vec::with_capacity(message.len());
     let mut scalars: BTreeMap<u32, &[u8]> = BTreeMap::new();
     let mut messages: BTreeMap<u32, (u8, Vec<u8>)> = BTreeMap::new();
@@ -79,7 +79,7 @@ enum MapKey<'a> {
 }
 
 impl<'a> MapKey<'a> {
-    fn of_entry(entry: &'a [u8]) -> Result<Self, Flaw> {
+    fn of_entry(entry: &'a [u8]) -> Result<Self, DecodeError> {
         let mut key = Self::Number(0);
         let mut input = Input(entry);
         while !input.0.is_empty() {

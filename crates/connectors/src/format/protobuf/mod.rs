@@ -30,7 +30,7 @@ use weir_types::{Code, Error, Result};
 use self::confluent::ListedSchemas;
 use self::writer_schemas::WriterSchemas;
 use super::rows::{Decoder, Read, Rows};
-use super::{Columns, Encode, Flaw, Records, ignore_option, written};
+use super::{Columns, DecodeError, Encode, Records, ignore_option, written};
 
 /// A decoder of a table's rows.
 ///
@@ -49,7 +49,7 @@ pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> R
     Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(reader))
 }
 
-fn refused(message: &MessageDescriptor, flaw: &Flaw) -> Error {
+fn refused(message: &MessageDescriptor, flaw: &DecodeError) -> Error {
     Error::new(Code::Unsupported, format!("the table's columns are not those of message {}", message.full_name()))
         .with_detail(flaw.to_string())
 }
@@ -78,7 +78,7 @@ impl Read for MessageReader {
         }
     }
 
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), Flaw> {
+    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let at = rows.len();
         let (header, message) = confluent::split(record)?;
         match (&header, &mut self.headers) {

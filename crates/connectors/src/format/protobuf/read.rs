@@ -9,7 +9,7 @@ use weir_functions::types;
 use super::super::columns::{Count, Values};
 use super::super::rows::Misfits;
 use super::super::scalars::power;
-use super::super::{Column, Flaw, times};
+use super::super::{Column, DecodeError, times};
 use super::well_known::{JsonType, WellKnown};
 use super::wire::{GROUP, Input, LENGTH, VARINT, push_varint, unzigzag, wire_type, zigzag};
 use super::{editions, merge};
@@ -74,12 +74,12 @@ impl Message {
     ///
     /// # Errors
     /// Which column does not fit.
-    pub(super) fn new(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, Flaw> {
+    pub(super) fn new(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, DecodeError> {
         let field = |(place, column): (usize, &Column)| {
             let field = message.get_field_by_name(column.name()).ok_or_else(|| {
                 let all: Vec<String> = message.fields().map(|field| field.name().to_owned()).take(30).collect();
                 let what = format!("message {} has no such field; it has {}", message.full_name(), all.join(", "));
-                Flaw::of(what).within(column.name())
+                DecodeError::of(what).within(column.name())
             })?;
             Field::new(&field, place, column, defaults).map_err(|flaw| flaw.within(column.name()))
         };
@@ -88,7 +88,7 @@ impl Message {
 
     /// Plans a map entry or a wrapper, whose fields 1 and 2 fill `columns` in order. These fields have their default when they
     /// are missing; `defaults` applies to the messages within them.
-    fn positional(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, Flaw> {
+    fn positional(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, DecodeError> {
         let mut fields = Vec::with_capacity(columns.len());
         for (place, column) in columns.iter().enumerate() {
             let field = message.get_field(place as u32 + 1);
@@ -118,7 +118,7 @@ impl Message {
         columns: &mut [Column],
         at: usize,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let needs_merge = self.read_fields(message, columns, at, misfits)?;
         if needs_merge || (self.has_maps && columns.iter().any(merge::has_duplicate_keys)) {
             columns.iter_mut().for_each(|column| column.truncate(at));
@@ -138,7 +138,7 @@ impl Message {
         columns: &mut [Column],
         at: usize,
         misfits: &mut Misfits,
-    ) -> Result<bool, Flaw> {
+    ) -> Result<bool, DecodeError> {
         let mut input = Input(message);
         let mut next = 0;
         let mut seen_oneofs = 0;
@@ -188,7 +188,7 @@ fn oneof_bit(field: &FieldDescriptor) -> u64 {
 }
 
 impl Field {
-    fn new(field: &FieldDescriptor, place: usize, column: &Column, defaults: bool) -> Result<Self, Flaw> {
+    fn new(field: &FieldDescriptor, place: usize, column: &Column, defaults: bool) -> Result<Self, DecodeError> {
         let (is_list, is_map) = (field.is_list(), field.is_map());
         let of = match &column.values {
             Values::Lists(elements, _) if is_list => Of::new(&field.kind(), elements, defaults)?,
@@ -199,7 +199,7 @@ impl Field {
             }
             _ if is_list || is_map => {
                 let what = if is_map { "map" } else { "repeated field" };
-                return Err(Flaw::of(format!("a {what} is no {}", types::name(column.data_type()))));
+                return Err(DecodeError::of(format!("a {what} is no {}", types::name(column.data_type()))));
             }
             _ => Of::new(&field.kind(), column, defaults)?,
         };
@@ -224,7 +224,13 @@ impl Field {
         self.is_list || matches!(self.of, Of::Map(_))
     }
 
-    fn read(&self, wire: u8, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn read(
+        &self,
+        wire: u8,
+        input: &mut Input<'_>,
+        column: &mut Column,
+        misfits: &mut Misfits,
+    ) -> Result<(), DecodeError> {
         match &mut column.values {
             Values::Lists(elements, _) => self.read_values(wire, input, elements, misfits),
             _ => self.read_values(wire, input, column, misfits),
@@ -239,7 +245,7 @@ impl Field {
         input: &mut Input<'_>,
         column: &mut Column,
         misfits: &mut Misfits,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), DecodeError> {
         let expected = self.wire;
         match wire {
             GROUP if self.is_group => self.of.nested(input.group(self.number)?, column, misfits),
@@ -255,13 +261,13 @@ impl Field {
         }
     }
 
-    fn written_otherwise(&self) -> Flaw {
-        Flaw::of(format!("field {} is written as another type than the message has", self.number))
+    fn written_otherwise(&self) -> DecodeError {
+        DecodeError::of(format!("field {} is written as another type than the message has", self.number))
             .with_hint("The records were written by another version of the message, or by another message.")
     }
 
     /// Ends a column behind a message: lists and maps are whole now, and what did not come is missing.
-    fn end(&self, column: &mut Column, at: usize, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn end(&self, column: &mut Column, at: usize, misfits: &mut Misfits) -> Result<(), DecodeError> {
         if column.len() > at {
             return Ok(());
         }
@@ -318,13 +324,16 @@ fn written(kind: &Kind, value: &Value) -> Vec<u8> {
     out
 }
 
-fn misfit(kind: &Kind, column: &Column) -> Flaw {
-    Flaw::of(format!("the message has a field of type {kind:?}, which is no {}", types::name(column.data_type())))
-        .with_hint("Declare the column with the type that the message has.")
+fn misfit(kind: &Kind, column: &Column) -> DecodeError {
+    DecodeError::of(format!(
+        "the message has a field of type {kind:?}, which is no {}",
+        types::name(column.data_type())
+    ))
+    .with_hint("Declare the column with the type that the message has.")
 }
 
 impl Of {
-    fn new(kind: &Kind, column: &Column, defaults: bool) -> Result<Self, Flaw> {
+    fn new(kind: &Kind, column: &Column, defaults: bool) -> Result<Self, DecodeError> {
         let is_number = matches!(column.values, Values::Integers(_, Count::Ones(_)) | Values::Decimals(_));
         let number = |of| if is_number { Ok(of) } else { Err(misfit(kind, column)) };
         match (kind, &column.values) {
@@ -365,7 +374,7 @@ impl Of {
         matches!(self, Self::Message(_) | Self::Timestamp | Self::Wrapped(_) | Self::Json(_))
     }
 
-    fn read(&self, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn read(&self, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
         let number = match self {
             Self::Int32 => i64::from(input.varint()? as i32).into(),
             Self::Int64 => i128::from(input.varint()? as i64),
@@ -388,10 +397,10 @@ impl Of {
             return Ok(());
         }
         let hint = "Declare a wider column: a uint32 or fixed32 needs BIGINT, and a uint64 or fixed64 DECIMAL(20, 0).";
-        misfits.settle(column, &number.to_string()).map_err(|flaw| flaw.with_hint(hint))
+        misfits.handle(column, &number.to_string()).map_err(|flaw| flaw.with_hint(hint))
     }
 
-    fn read_other(&self, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn read_other(&self, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
         let fits = match self {
             Self::Bool => {
                 let value = input.varint()?;
@@ -404,13 +413,13 @@ impl Of {
             Self::Double => {
                 let value = f64::from_le_bytes(input.array()?);
                 if !column.push_float(value) {
-                    return misfits.settle(column, &format!("{value:e}"));
+                    return misfits.handle(column, &format!("{value:e}"));
                 }
                 true
             }
             Self::Text => match std::str::from_utf8(input.bytes()?) {
                 Ok(text) => column.push_text(text),
-                Err(_) => return misfits.settle(column, "what is not in UTF-8"),
+                Err(_) => return misfits.handle(column, "what is not in UTF-8"),
             },
             Self::Bytes => column.push_bytes(input.bytes()?),
             Self::Symbol(names) => {
@@ -423,11 +432,11 @@ impl Of {
             }
             _ => return self.nested(input.bytes()?, column, misfits),
         };
-        if fits { Ok(()) } else { misfits.settle(column, "such a value") }
+        if fits { Ok(()) } else { misfits.handle(column, "such a value") }
     }
 
     /// Reads what lies behind a length: a message, or an entry of a map.
-    fn nested(&self, message: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), Flaw> {
+    fn nested(&self, message: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
         let at = column.len();
         let read = match (self, &mut column.values) {
             (Self::Message(of), Values::Rows(columns)) => {
@@ -458,14 +467,14 @@ impl Of {
                 }
                 let parts = per_second(*unit);
                 if !(0..1_000_000_000).contains(&nanos) {
-                    return misfits.settle(column, &format!("nanosecond {nanos}"));
+                    return misfits.handle(column, &format!("nanosecond {nanos}"));
                 }
                 let time =
                     seconds.checked_mul(parts).and_then(|time| time.checked_add(nanos / (1_000_000_000 / parts)));
                 let fits = times::SECONDS.contains(&seconds) && time.is_some_and(|time| column.push_integer(time));
-                return if fits { Ok(()) } else { misfits.settle(column, &format!("second {seconds}")) };
+                return if fits { Ok(()) } else { misfits.handle(column, &format!("second {seconds}")) };
             }
-            _ => Err(Flaw::of("a value does not fit its column")),
+            _ => Err(DecodeError::of("a value does not fit its column")),
         };
         read.map_err(|flaw| flaw.within(column.name()))
     }

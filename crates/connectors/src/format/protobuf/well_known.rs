@@ -9,7 +9,7 @@ use prost_reflect::prost_types::{ListValue, Struct, Value};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 
 /// A double holds every integer up to this magnitude.
 const EXACT_INTEGER_MAX: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
@@ -51,13 +51,13 @@ impl WellKnown {
 impl JsonType {
     /// Decodes a message as the JSON format fills a STRING column: a string is itself, null is `None`, and any other value is
     /// its JSON text.
-    pub(super) fn decode(self, message: &[u8]) -> Result<Option<String>, Flaw> {
+    pub(super) fn decode(self, message: &[u8]) -> Result<Option<String>, DecodeError> {
         let kind = match self {
             Self::Value => Value::decode(message).map(|value| value.kind),
             Self::Struct => Struct::decode(message).map(|fields| Some(Kind::StructValue(fields))),
             Self::ListValue => ListValue::decode(message).map(|values| Some(Kind::ListValue(values))),
         };
-        Ok(match to_json(kind.map_err(|error| Flaw::of(error.to_string()))?) {
+        Ok(match to_json(kind.map_err(|error| DecodeError::of(error.to_string()))?) {
             Json::Null => None,
             Json::String(string) => Some(string),
             other => Some(other.to_string()),
@@ -65,15 +65,15 @@ impl JsonType {
     }
 
     /// Encodes a string. A `Value` holds the string itself; the other types need the text of a JSON object or array.
-    pub(super) fn encode(self, string: &str) -> Result<Vec<u8>, Flaw> {
+    pub(super) fn encode(self, string: &str) -> Result<Vec<u8>, DecodeError> {
         if self == Self::Value {
             return Ok(Value { kind: Some(Kind::StringValue(string.to_owned())) }.encode_to_vec());
         }
         match (self, from_json(serde_json::from_str(string).map_err(not_json)?, 0)?.kind) {
             (Self::Struct, Some(Kind::StructValue(fields))) => Ok(fields.encode_to_vec()),
             (Self::ListValue, Some(Kind::ListValue(values))) => Ok(values.encode_to_vec()),
-            (Self::Struct, _) => Err(Flaw::of("the string is not a JSON object")),
-            _ => Err(Flaw::of("the string is not a JSON array")),
+            (Self::Struct, _) => Err(DecodeError::of("the string is not a JSON object")),
+            _ => Err(DecodeError::of("the string is not a JSON array")),
         }
     }
 }
@@ -97,9 +97,9 @@ fn to_json(kind: Option<Kind>) -> Json {
 }
 
 /// Takes unparsed JSON, because the library's own parser of numbers can be wrong in the last digit of a double.
-fn from_json(json: &RawValue, depth: usize) -> Result<Value, Flaw> {
+fn from_json(json: &RawValue, depth: usize) -> Result<Value, DecodeError> {
     if depth > DEPTH_MAX {
-        return Err(Flaw::of(format!("the JSON is nested deeper than {DEPTH_MAX} levels")));
+        return Err(DecodeError::of(format!("the JSON is nested deeper than {DEPTH_MAX} levels")));
     }
     let text = json.get();
     let kind = match text.as_bytes() {
@@ -114,19 +114,21 @@ fn from_json(json: &RawValue, depth: usize) -> Result<Value, Flaw> {
         [b'{', ..] => {
             let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).map_err(not_json)?;
             let fields = fields.into_iter().map(|(name, value)| Ok((name, from_json(value, depth + 1)?)));
-            Kind::StructValue(Struct { fields: fields.collect::<Result<_, Flaw>>()? })
+            Kind::StructValue(Struct { fields: fields.collect::<Result<_, DecodeError>>()? })
         }
         _ => {
             let integer = text.parse::<i128>().ok();
             let is_exact =
                 |double: &f64| double.is_finite() && integer.is_none_or(|integer| integer == *double as i128);
             let double = text.parse().ok().filter(is_exact);
-            Kind::NumberValue(double.ok_or_else(|| Flaw::of(format!("{text} cannot be stored exactly as a double")))?)
+            Kind::NumberValue(
+                double.ok_or_else(|| DecodeError::of(format!("{text} cannot be stored exactly as a double")))?,
+            )
         }
     };
     Ok(Value { kind: Some(kind) })
 }
 
-fn not_json(error: serde_json::Error) -> Flaw {
-    Flaw::of(format!("the string is not JSON: {error}"))
+fn not_json(error: serde_json::Error) -> DecodeError {
+    DecodeError::of(format!("the string is not JSON: {error}"))
 }

@@ -2,7 +2,7 @@
 
 use prost_reflect::Kind;
 
-use super::super::Flaw;
+use super::super::DecodeError;
 
 /// Groups nested deeper are malformed.
 const DEPTH_MAX: usize = 64;
@@ -29,13 +29,13 @@ pub(super) fn wire_type(kind: &Kind) -> u8 {
 #[derive(Clone, Copy)]
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
-fn ends() -> Flaw {
-    Flaw::of("the message ends within a value")
+fn ends() -> DecodeError {
+    DecodeError::of("the message ends within a value")
 }
 
 impl<'a> Input<'a> {
     #[inline]
-    pub(super) fn varint(&mut self) -> Result<u64, Flaw> {
+    pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
         if let [first @ 0..0x80, rest @ ..] = self.0 {
             self.0 = rest;
             return Ok((*first).into());
@@ -48,17 +48,17 @@ impl<'a> Input<'a> {
                 return Ok(value);
             }
         }
-        Err(if self.0.len() < 10 { ends() } else { Flaw::of("a number has more than ten bytes") })
+        Err(if self.0.len() < 10 { ends() } else { DecodeError::of("a number has more than ten bytes") })
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (taken, rest) = self.0.split_first_chunk().ok_or_else(ends)?;
         self.0 = rest;
         Ok(*taken)
     }
 
     /// What lies behind its length.
-    pub(super) fn bytes(&mut self) -> Result<&'a [u8], Flaw> {
+    pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = usize::try_from(self.varint()?).map_err(|_| ends())?;
         let (taken, rest) = self.0.split_at_checked(length).ok_or_else(ends)?;
         self.0 = rest;
@@ -67,16 +67,16 @@ impl<'a> Input<'a> {
 
     /// The number of the next field, and how its value is written.
     #[inline]
-    pub(super) fn tag(&mut self) -> Result<(u32, u8), Flaw> {
+    pub(super) fn tag(&mut self) -> Result<(u32, u8), DecodeError> {
         let tag = self.varint()?;
         match u32::try_from(tag >> 3) {
             Ok(number @ 1..) => Ok((number, (tag & 7) as u8)),
-            _ => Err(Flaw::of("a field has no number")),
+            _ => Err(DecodeError::of("a field has no number")),
         }
     }
 
     /// The fields of the group with this number, whose start tag was read. The end tag is skipped.
-    pub(super) fn group(&mut self, number: u32) -> Result<&'a [u8], Flaw> {
+    pub(super) fn group(&mut self, number: u32) -> Result<&'a [u8], DecodeError> {
         let start = self.0;
         loop {
             let fields = self.since(start);
@@ -93,7 +93,7 @@ impl<'a> Input<'a> {
     }
 
     /// Passes over a value.
-    pub(super) fn skip(&mut self, number: u32, wire: u8, depth: usize) -> Result<(), Flaw> {
+    pub(super) fn skip(&mut self, number: u32, wire: u8, depth: usize) -> Result<(), DecodeError> {
         match wire {
             VARINT => self.varint().map(drop),
             FIXED_64 => self.array::<8>().map(drop),
@@ -105,8 +105,8 @@ impl<'a> Input<'a> {
                     (number, wire) => self.skip(number, wire, depth + 1)?,
                 }
             },
-            GROUP => Err(Flaw::of(format!("nested deeper than {DEPTH_MAX} levels"))),
-            _ => Err(Flaw::of("a value is written in a way that Protobuf does not have")),
+            GROUP => Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels"))),
+            _ => Err(DecodeError::of("a value is written in a way that Protobuf does not have")),
         }
     }
 }

@@ -12,7 +12,7 @@ use weir_functions::types;
 
 use super::super::cells::{integer, text};
 use super::super::scalars::{fits_float, power};
-use super::super::{Flaw, times};
+use super::super::{DecodeError, times};
 use super::editions;
 use super::well_known::{JsonType, WellKnown};
 use super::wire::{
@@ -86,7 +86,7 @@ impl EnumValues {
         }
     }
 
-    fn number(&self, column: &dyn Array, row: usize) -> Result<i32, Flaw> {
+    fn number(&self, column: &dyn Array, row: usize) -> Result<i32, DecodeError> {
         let number = if column.data_type().is_numeric() {
             whole_number(column, row)?
         } else {
@@ -95,10 +95,13 @@ impl EnumValues {
                 return Ok(*number);
             }
             // A source reads the values that its schema does not know as their numbers.
-            name.parse().map_err(|_| Flaw::of(format!("the enum has no value '{name}'")))?
+            name.parse().map_err(|_| DecodeError::of(format!("the enum has no value '{name}'")))?
         };
         let is_allowed = |number: &i32| !self.is_closed || self.numbers.values().any(|declared| declared == number);
-        i32::try_from(number).ok().filter(is_allowed).ok_or_else(|| Flaw::of(format!("the enum has no value {number}")))
+        i32::try_from(number)
+            .ok()
+            .filter(is_allowed)
+            .ok_or_else(|| DecodeError::of(format!("the enum has no value {number}")))
     }
 }
 
@@ -107,14 +110,15 @@ impl Message {
     ///
     /// # Errors
     /// Which column the message does not have, or of another type.
-    pub(super) fn new(message: &MessageDescriptor, columns: &Fields) -> Result<Self, Flaw> {
+    pub(super) fn new(message: &MessageDescriptor, columns: &Fields) -> Result<Self, DecodeError> {
         let of = |name: &str| message.get_field_by_name(name);
         let group = |name: &str| of(name)?.containing_oneof().filter(|group| !group.is_synthetic());
         let mut fields = Vec::with_capacity(columns.len());
         for (place, column) in columns.iter().enumerate() {
             let name = column.name();
-            let field = of(name)
-                .ok_or_else(|| Flaw::of(format!("message {} has no such field", message.full_name())).within(name))?;
+            let field = of(name).ok_or_else(|| {
+                DecodeError::of(format!("message {} has no such field", message.full_name())).within(name)
+            })?;
             let mut field = Field::new(&field, place, column.data_type()).map_err(|flaw| flaw.within(name))?;
             if let Some(group) = group(name) {
                 let others = columns.iter().enumerate().skip(place + 1);
@@ -126,7 +130,7 @@ impl Message {
         if let Some(missing) =
             message.fields().find(|field| field.is_required() && columns.find(field.name()).is_none())
         {
-            return Err(Flaw::of(format!("the required field {} has no column", missing.full_name())));
+            return Err(DecodeError::of(format!("the required field {} has no column", missing.full_name())));
         }
         fields.sort_by_key(|field| field.number);
         Ok(Self(fields))
@@ -136,26 +140,32 @@ impl Message {
     ///
     /// # Errors
     /// If a value does not fit.
-    pub(super) fn write(&self, columns: &[ArrayRef], row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    pub(super) fn write(
+        &self,
+        columns: &[ArrayRef],
+        row: usize,
+        null: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<(), DecodeError> {
         for field in &self.0 {
             let is_excluded = field.excluded_by.iter().any(|other| columns[*other].is_valid(row));
             let column = columns[field.place].as_ref();
             if column.is_valid(row) && !is_excluded {
                 field.write(column, row, null, out).map_err(|flaw| flaw.within(&field.name))?;
             } else if field.is_required {
-                return Err(Flaw::of("the value is NULL, but the field is required").within(&field.name));
+                return Err(DecodeError::of("the value is NULL, but the field is required").within(&field.name));
             }
         }
         Ok(())
     }
 }
 
-fn misfit(kind: &Kind, of: &DataType) -> Flaw {
-    Flaw::of(format!("the table has a {}, the message a field of type {kind:?}", types::name(of)))
+fn misfit(kind: &Kind, of: &DataType) -> DecodeError {
+    DecodeError::of(format!("the table has a {}, the message a field of type {kind:?}", types::name(of)))
 }
 
 impl Field {
-    fn new(field: &FieldDescriptor, place: usize, of: &DataType) -> Result<Self, Flaw> {
+    fn new(field: &FieldDescriptor, place: usize, of: &DataType) -> Result<Self, DecodeError> {
         let kind = field.kind();
         let put = match of {
             DataType::List(element) if field.is_list() => Put::new(&kind, element.data_type())?,
@@ -184,7 +194,7 @@ impl Field {
         })
     }
 
-    fn write(&self, column: &dyn Array, row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    fn write(&self, column: &dyn Array, row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         if let Put::Map(entry) = &self.put {
             let maps = column.as_map();
             let offsets = maps.value_offsets();
@@ -226,7 +236,13 @@ impl Field {
     }
 
     /// Appends a tag and one value, with a substitute for NULL. Returns the position of the value in `out`.
-    fn write_element(&self, elements: &dyn Array, place: usize, null: &str, out: &mut Vec<u8>) -> Result<usize, Flaw> {
+    fn write_element(
+        &self,
+        elements: &dyn Array,
+        place: usize,
+        null: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<usize, DecodeError> {
         push_tag(self.number, if self.is_group { GROUP } else { self.wire }, out);
         let start = out.len();
         if elements.is_valid(place) {
@@ -265,13 +281,13 @@ fn integer_type(kind: &Kind) -> Option<Put> {
 }
 
 /// The value of a column of integers or decimals.
-fn whole_number(column: &dyn Array, row: usize) -> Result<i128, Flaw> {
+fn whole_number(column: &dyn Array, row: usize) -> Result<i128, DecodeError> {
     let DataType::Decimal128(_, scale) = column.data_type() else {
-        return integer(column, row).map(i128::from).ok_or_else(|| Flaw::of("the value is not an integer"));
+        return integer(column, row).map(i128::from).ok_or_else(|| DecodeError::of("the value is not an integer"));
     };
     let decimals = column.as_primitive::<Decimal128Type>();
     if decimals.value(row) % power(*scale) != 0 {
-        return Err(Flaw::of(format!("{} is not an integer", decimals.value_as_string(row))));
+        return Err(DecodeError::of(format!("{} is not an integer", decimals.value_as_string(row))));
     }
     Ok(decimals.value(row) / power(*scale))
 }
@@ -288,14 +304,14 @@ fn push_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-fn push_timestamp(column: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), Flaw> {
+fn push_timestamp(column: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(), DecodeError> {
     let (DataType::Timestamp(unit, _), Some(value)) = (column.data_type(), integer(column, row)) else {
-        return Err(Flaw::of("the value is not a timestamp"));
+        return Err(DecodeError::of("the value is not a timestamp"));
     };
     let parts = per_second(*unit);
     let seconds = value.div_euclid(parts);
     if !times::SECONDS.contains(&seconds) {
-        return Err(Flaw::of("the timestamp is outside the years 1 to 9999"));
+        return Err(DecodeError::of("the timestamp is outside the years 1 to 9999"));
     }
     let nanos = value.rem_euclid(parts) * (1_000_000_000 / parts);
     let start = out.len();
@@ -308,7 +324,7 @@ fn push_timestamp(column: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(
 }
 
 impl Put {
-    fn new(kind: &Kind, of: &DataType) -> Result<Self, Flaw> {
+    fn new(kind: &Kind, of: &DataType) -> Result<Self, DecodeError> {
         let is_text = matches!(of, DataType::Utf8 | DataType::Utf8View);
         let is_number = of.is_signed_integer() || matches!(of, DataType::Decimal128(..));
         if is_number && let Some(put) = integer_type(kind) {
@@ -333,11 +349,11 @@ impl Put {
     }
 
     /// Appends what stands for NULL where there must be a value.
-    fn write_null(&self, wire: u8, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    fn write_null(&self, wire: u8, null: &str, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         if let Self::Message(message) = self
             && let Some(field) = message.0.iter().find(|field| field.is_required)
         {
-            return Err(Flaw::of(format!("an element is NULL, but its field {} is required", field.name)));
+            return Err(DecodeError::of(format!("an element is NULL, but its field {} is required", field.name)));
         }
         if let Self::Enum(values) = self {
             push_varint(i64::from(values.first) as u64, out);
@@ -354,13 +370,13 @@ impl Put {
         Ok(())
     }
 
-    fn write(&self, column: &dyn Array, row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), Flaw> {
+    fn write(&self, column: &dyn Array, row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), DecodeError> {
         match self {
             Self::Integer(encoding, range) => {
                 let value = whole_number(column, row)?;
                 if !range.contains(&value) {
                     let reason = format!("{value} is out of the field's range, {} to {}", range.start(), range.end());
-                    return Err(Flaw::of(reason));
+                    return Err(DecodeError::of(reason));
                 }
                 match encoding {
                     IntegerEncoding::Varint => push_varint(value as u64, out),
@@ -372,7 +388,7 @@ impl Put {
             Self::Bool => out.push(u8::from(column.as_boolean().value(row))),
             Self::Float => match double(column, row) {
                 value if fits_float(value) => out.extend_from_slice(&(value as f32).to_le_bytes()),
-                value => return Err(Flaw::of(format!("{value:e} is out of the range of a float"))),
+                value => return Err(DecodeError::of(format!("{value:e} is out of the range of a float"))),
             },
             Self::Double => out.extend_from_slice(&double(column, row).to_le_bytes()),
             Self::Text => push_bytes(text(column, row).as_bytes(), out),
@@ -390,7 +406,7 @@ impl Put {
                 prefix_length(start, out);
             }
             Self::Json(json) => push_bytes(&json.encode(text(column, row))?, out),
-            Self::Map(_) => return Err(Flaw::of("a map cannot lie in a list")),
+            Self::Map(_) => return Err(DecodeError::of("a map cannot lie in a list")),
         }
         Ok(())
     }

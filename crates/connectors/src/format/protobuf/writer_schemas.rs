@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
-use super::super::Flaw;
+use super::super::DecodeError;
 use super::super::registry::{Registry, SchemaCache, SchemaType};
 use super::confluent::{self, Header, SCHEMA_IDS};
 use super::{compatibility, schema};
@@ -26,13 +26,13 @@ pub(super) struct WriterSchemas {
     message: MessageDescriptor,
     /// The columns that the query reads.
     columns: Fields,
-    cache: SchemaCache<Result<WriterSchema, Flaw>>,
+    cache: SchemaCache<Result<WriterSchema, DecodeError>>,
 }
 
 struct WriterSchema {
     file: FileDescriptor,
     /// The result of the check for each of the encoded indexes that headers have had.
-    verdicts: Vec<(Vec<u8>, Result<(), Flaw>)>,
+    verdicts: Vec<(Vec<u8>, Result<(), DecodeError>)>,
 }
 
 impl WriterSchemas {
@@ -72,7 +72,7 @@ impl WriterSchemas {
     ///
     /// # Errors
     /// Unless the table's message reads the record correctly.
-    pub(super) fn check(&mut self, header: &Header<'_>) -> Result<(), Flaw> {
+    pub(super) fn check(&mut self, header: &Header<'_>) -> Result<(), DecodeError> {
         let id = header.schema_id;
         let writer =
             self.cache.resolve(id, |texts| match schema::registered_file(texts, self.message.parent_pool()) {
@@ -92,7 +92,12 @@ impl WriterSchemas {
 }
 
 #[cold]
-fn judge(file: &FileDescriptor, header: &Header<'_>, own: &MessageDescriptor, columns: &Fields) -> Result<(), Flaw> {
+fn judge(
+    file: &FileDescriptor,
+    header: &Header<'_>,
+    own: &MessageDescriptor,
+    columns: &Fields,
+) -> Result<(), DecodeError> {
     let id = header.schema_id;
     let name = own.full_name();
     // Serializers differ in whether they count the hidden entry types of maps.
@@ -100,7 +105,7 @@ fn judge(file: &FileDescriptor, header: &Header<'_>, own: &MessageDescriptor, co
         [false, true].into_iter().filter_map(|counts| message_at(file, header, counts)).collect();
     candidates.dedup();
     match candidates.as_slice() {
-        [] => Err(Flaw::of(format!("schema {id} of the registry has no message {:?}", Vec::from_iter(header.indexes())))),
+        [] => Err(DecodeError::of(format!("schema {id} of the registry has no message {:?}", Vec::from_iter(header.indexes())))),
         [writer] if writer.full_name() == name => compatibility::check(writer, own, columns).map_err(|mut flaw| {
             flaw.0.reason.push_str(&format!(" (schema {id} of the registry)"));
             flaw.of_table().with_hint("Give the table a schema that is compatible with the writer's, or do not read this column.")
@@ -110,7 +115,7 @@ fn judge(file: &FileDescriptor, header: &Header<'_>, own: &MessageDescriptor, co
             one.full_name(),
             other.full_name()
         ))),
-        [writer, ..] => Err(Flaw::of(format!("the record is a {} of schema {id}, not a {name}", writer.full_name())).with_hint(format!(
+        [writer, ..] => Err(DecodeError::of(format!("the record is a {} of schema {id}, not a {name}", writer.full_name())).with_hint(format!(
             "To skip the records of other types, set 'protobuf.ignore-parse-errors' = 'true'. If the message was renamed, replace \
              '{PREFIX}.url' with '{SCHEMA_IDS}'."
         ))),
@@ -132,8 +137,8 @@ fn message_at(file: &FileDescriptor, header: &Header<'_>, counts_map_entries: bo
 }
 
 /// The error for a record that may be of the table's type, and therefore must not be skipped.
-fn unverifiable(reason: String) -> Flaw {
-    Flaw::of(reason)
+fn unverifiable(reason: String) -> DecodeError {
+    DecodeError::of(reason)
         .of_table()
         .with_hint(format!("Replace '{PREFIX}.url' with a list of the accepted headers in '{SCHEMA_IDS}'."))
 }

@@ -10,7 +10,7 @@ use weir_types::backoff::Backoff;
 use weir_types::{Error, Result};
 
 use super::{Registry, SchemaText, SchemaType};
-use crate::format::Flaw;
+use crate::format::DecodeError;
 
 /// More schemas than any subject has. Damaged records can name any number of ids.
 const SCHEMAS_MAX: usize = 10_000;
@@ -86,15 +86,15 @@ impl<T> SchemaCache<T> {
         &mut self,
         id: u32,
         resolve: impl FnOnce(&[SchemaText]) -> T,
-    ) -> Result<&mut T, Flaw> {
+    ) -> Result<&mut T, DecodeError> {
         let Some(cached) = self.schemas.get_mut(&id) else {
-            return Err(Flaw::of(format!("schema {id} has not been fetched")).of_table());
+            return Err(DecodeError::of(format!("schema {id} has not been fetched")).of_table());
         };
         if let CachedSchema::Unresolved(texts) = cached {
             *cached = CachedSchema::Resolved(resolve(texts));
         }
         let CachedSchema::Resolved(schema) = cached else {
-            return Err(Flaw::of(format!("the registry has no schema {id}"))
+            return Err(DecodeError::of(format!("the registry has no schema {id}"))
                 .with_hint("Check that this is the registry with which the records were written."));
         };
         Ok(schema)

@@ -22,14 +22,14 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Error, Result};
 
 use self::clients::get as client;
-use crate::{Control, Found, JobSources, NewSource, Reads};
+use crate::{Control, DiscoveredSplits, JobSources, NewSource, Reads};
 
 /// See the module's documentation.
 pub(crate) struct Kafka;
 
 #[async_trait]
 impl Control for Kafka {
-    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
+    async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         offsets::begin(&client(&source.spec.connector)?, source).await
     }
 
@@ -77,7 +77,7 @@ impl Control for Kafka {
         output::check(&client(&sink.table)?, job, sink).await
     }
 
-    async fn settle(
+    async fn resolve_output(
         &self,
         _store: &StoreClient,
         job: &JobRecord,
@@ -85,7 +85,7 @@ impl Control for Kafka {
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        output::settle(&client(&sink.table)?, job, sink, settlement, transactions).await
+        output::resolve_output(&client(&sink.table)?, job, sink, settlement, transactions).await
     }
 
     async fn commit_restored(

@@ -18,7 +18,7 @@ use weir_types::stream::Offset;
 use weir_types::{Code, Error, Result};
 
 use super::bounds::{self, EndRule};
-use crate::{Found, JobSources, NewSource, Reads};
+use crate::{DiscoveredSplits, JobSources, NewSource, Reads};
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 type Positions = BTreeMap<TopicPartition, LogPosition>;
@@ -58,7 +58,7 @@ impl Subscribed {
 }
 
 /// The partitions of a new job's table, at the places where the table's options let it begin and end.
-pub(super) async fn begin(client: &Client, source: &NewSource<'_>) -> Result<Found> {
+pub(super) async fn begin(client: &Client, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
     let table = &source.spec.connector;
     let name = &source.spec.table;
     let commits_offsets = commits_offsets(table)?;
@@ -71,7 +71,7 @@ pub(super) async fn begin(client: &Client, source: &NewSource<'_>) -> Result<Fou
     let mut splits: Vec<SplitPosition> = partitions.iter().map(split).collect();
     let mut warnings = bounds::unknown_partitions(name, "startup", &start, partitions);
     let Some(mode) = end(table).map_err(|refusal| *refusal.error)? else {
-        return Ok(Found { splits, group: None, warnings });
+        return Ok(DiscoveredSplits { splits, group: None, warnings });
     };
     warnings.extend(bounds::unknown_partitions(name, "bounded", &mode, partitions));
     let until = positions(client, table, name, &mode, partitions).await?;
@@ -84,7 +84,7 @@ pub(super) async fn begin(client: &Client, source: &NewSource<'_>) -> Result<Fou
         let starts = empty_splits(&splits)?;
         warnings.extend(bounds::starts_beyond_log(name, &starts, &log_ends(client, &starts).await?));
     }
-    Ok(Found { splits, group: None, warnings })
+    Ok(DiscoveredSplits { splits, group: None, warnings })
 }
 
 /// Returns the offsets of the splits that end where they start. These are never fetched, so no broker checks their offsets.

@@ -12,7 +12,7 @@ use weir_connector_kinds::kafka::transactions::{Transaction, family};
 use weir_connector_kinds::kafka::{TRANSACTION_TIMEOUT as TIMEOUT, TRANSACTION_TIMEOUT_DEFAULT};
 use weir_coordination::metadata::JobRecord;
 use weir_kafka_client::{Client, Outcome, Prepared, Stage};
-use weir_types::output::{CommittedSink, Fate, Settlement};
+use weir_types::output::{CommittedSink, Decision, Settlement};
 use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
@@ -22,8 +22,8 @@ const CONCURRENT_ENDS: usize = 8;
 /// How long an ordinary commit may spend looking for the transactions of replaced subtasks.
 const ZOMBIE_SEARCH: Duration = Duration::from_secs(2);
 
-/// See [`Control::settle`](crate::Control::settle).
-pub(super) async fn settle(
+/// See [`Control::resolve_output`](crate::Control::settle).
+pub(super) async fn resolve_output(
     client: &Client,
     job: &JobRecord,
     sink: &CommittedSink,
@@ -32,7 +32,7 @@ pub(super) async fn settle(
 ) -> Result<()> {
     let reported = transactions.iter().map(handle).collect::<Result<Vec<_>>>()?;
     let mut outcomes = commit(client, reported.clone()).await?;
-    let listed = settle_listed(client, job, sink, settlement, &reported);
+    let listed = resolve_listed(client, job, sink, settlement, &reported);
     // A settlement or a TaskManager of an earlier release reports no handles.
     if settlement.below.is_some() || job.output.unconfirmed.is_empty() {
         outcomes.extend(listed.await?);
@@ -104,7 +104,7 @@ async fn commit(client: &Client, transactions: Vec<Prepared>) -> Result<Vec<(Pre
 }
 
 /// Settles the transactions that the brokers list for a sink, except for the `reported` ones. Returns the outcomes of the commits.
-async fn settle_listed(
+async fn resolve_listed(
     client: &Client,
     job: &JobRecord,
     sink: &CommittedSink,
@@ -117,13 +117,13 @@ async fn settle_listed(
     for listed in client.unsettled_transactions(&family).await.map_err(name_old_broker)? {
         let id = &listed.prepared.transactional_id;
         let Some(transaction) = Transaction::parse(&family, id) else { continue };
-        match transaction.fate(sink, settlement) {
-            Fate::Committed if listed.stage == Stage::Initialized => {}
-            Fate::Committed if reported.iter().all(|known| known.transactional_id != *id) => {
+        match transaction.decision(sink, settlement) {
+            Decision::Committed if listed.stage == Stage::Initialized => {}
+            Decision::Committed if reported.iter().all(|known| known.transactional_id != *id) => {
                 to_commit.push(listed.prepared)
             }
             // An aborted transaction is left as it is: its state tells a later restore that the rows are lost.
-            Fate::GivenUp if listed.stage != Stage::Aborted => to_abort.push(listed.prepared.transactional_id),
+            Decision::Aborted if listed.stage != Stage::Aborted => to_abort.push(listed.prepared.transactional_id),
             _ => {}
         }
     }
@@ -206,7 +206,7 @@ pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink
 /// Aborts transactions that a cancelled subtask has opened after the job's last settlement.
 pub(super) async fn close(job: &JobRecord, sink: &CommittedSink) {
     let abort_all = Settlement { commit: None, below: Some(job.attempt.next().into()) };
-    let closed = async { settle_listed(&super::clients::get(&sink.table)?, job, sink, &abort_all, &[]).await };
+    let closed = async { resolve_listed(&super::clients::get(&sink.table)?, job, sink, &abort_all, &[]).await };
     if let Err(error) = closed.await {
         tracing::warn!(job = %job.id, %error, "could not look for remaining transactions; the broker aborts them at their timeout");
     }

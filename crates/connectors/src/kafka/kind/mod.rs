@@ -16,7 +16,7 @@ use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Declared, Descriptor, KEY_FIELDS, OptionSpec, Refusal,
 };
 use weir_types::graph::ConnectorSpec;
-use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, Place};
+use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
 use weir_types::{Error, Result};
 
 use self::positions::{Topics, unwanted};
@@ -115,13 +115,13 @@ impl Connector for Kafka {
         matches!(OffsetReset::of(table), Ok(Some(_)))
     }
 
-    fn output(&self, table: &ConnectorSpec) -> Result<Option<Place>> {
+    fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         if guarantee(table) != EXACTLY_ONCE {
             return Ok(None);
         }
         let topics = table.text(TOPIC).or_else(|| table.text(PATTERN)).unwrap_or_default();
         let servers = table.required(BROKERS)?.split(',').map(|server| server.trim().to_owned()).collect();
-        Ok(Some(Place { what: "Kafka topic", name: topics.to_owned(), servers }))
+        Ok(Some(OutputTarget { what: "Kafka topic", name: topics.to_owned(), servers }))
     }
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {

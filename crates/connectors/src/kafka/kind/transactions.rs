@@ -8,7 +8,7 @@
 
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::{Attempt, BarrierId, JobId, SubtaskIndex};
-use weir_types::output::{CommittedSink, Fate, Settlement, name_of};
+use weir_types::output::{CommittedSink, Decision, Settlement, name_of};
 
 /// The option for what the names begin with.
 pub const PREFIX: &str = "sink.transactional-id-prefix";
@@ -47,20 +47,20 @@ impl Transaction {
     }
 
     /// What a settlement says of it.
-    pub fn fate(self, sink: &CommittedSink, settlement: &Settlement) -> Fate {
+    pub fn decision(self, sink: &CommittedSink, settlement: &Settlement) -> Decision {
         let (subtask, attempt) = ((sink.chain, SubtaskIndex(self.subtask)), Attempt(self.attempt));
-        let fate = settlement.fate(subtask, attempt, Some(BarrierId(self.after.saturating_add(1))));
+        let decision = settlement.decision(subtask, attempt, Some(BarrierId(self.after.saturating_add(1))));
         // What an attempt commits comes behind all that was to become of older ones: they write no more, and whatever they begin
         // nevertheless would hold readers up.
         let is_late = settlement.commit.as_ref().is_some_and(|to| attempt < to.writers.started(subtask));
-        if fate == Fate::Undecided && is_late { Fate::GivenUp } else { fate }
+        if decision == Decision::Undecided && is_late { Decision::Aborted } else { decision }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use weir_types::ids::{ChainId, Parallelism};
-    use weir_types::output::{CommitMark, END_OF_INPUT, Place};
+    use weir_types::output::{CommitMark, END_OF_INPUT, OutputTarget};
 
     use super::super::KIND;
     use super::*;
@@ -86,24 +86,24 @@ mod tests {
         let sink = CommittedSink {
             uid: "u".to_owned(),
             table: table(),
-            place: Place::local("Kafka topic", "t".to_owned()),
+            place: OutputTarget::local("Kafka topic", "t".to_owned()),
             chain: ChainId(0),
             parallelism: Parallelism::new(2).unwrap(),
         };
-        let fate = |settlement: &Settlement, subtask, attempt, after| {
-            Transaction { subtask, attempt, after }.fate(&sink, settlement)
+        let decision = |settlement: &Settlement, subtask, attempt, after| {
+            Transaction { subtask, attempt, after }.decision(&sink, settlement)
         };
         let until =
             |barrier| Settlement { commit: Some(CommitMark { writers: Attempt(3).into(), barrier }), below: None };
         let at_6 = until(BarrierId(6));
-        assert_eq!(fate(&at_6, 0, 3, 5), Fate::Committed);
-        assert_eq!(fate(&at_6, 0, 3, 0), Fate::Committed);
-        assert_eq!(fate(&at_6, 0, 3, 6), Fate::Undecided, "it is being written");
-        assert_eq!(fate(&at_6, 1, 2, 5), Fate::GivenUp, "the attempt was replaced before");
-        assert_eq!(fate(&at_6, 0, 4, 0), Fate::Undecided);
-        assert_eq!(fate(&until(END_OF_INPUT), 0, 3, 7), Fate::Committed);
+        assert_eq!(decision(&at_6, 0, 3, 5), Decision::Committed);
+        assert_eq!(decision(&at_6, 0, 3, 0), Decision::Committed);
+        assert_eq!(decision(&at_6, 0, 3, 6), Decision::Undecided, "it is being written");
+        assert_eq!(decision(&at_6, 1, 2, 5), Decision::Aborted, "the attempt was replaced before");
+        assert_eq!(decision(&at_6, 0, 4, 0), Decision::Undecided);
+        assert_eq!(decision(&until(END_OF_INPUT), 0, 3, 7), Decision::Committed);
         let back = Settlement { below: Some(Attempt(4).into()), ..at_6 };
-        assert_eq!(fate(&back, 0, 3, 5), Fate::Committed);
-        assert_eq!(fate(&back, 0, 3, 6), Fate::GivenUp);
+        assert_eq!(decision(&back, 0, 3, 5), Decision::Committed);
+        assert_eq!(decision(&back, 0, 3, 6), Decision::Aborted);
     }
 }

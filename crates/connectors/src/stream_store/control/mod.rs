@@ -23,14 +23,14 @@ use weir_types::transaction::PreparedTransaction;
 use weir_types::{Code, Error, Result};
 
 pub use self::output::TransactionHandle;
-use crate::{Assignment, Catalogue, Control, Found, JobSources, Loss, NewSource, Reads, TELLING_ROWS};
+use crate::{Assignment, Catalogue, Control, DiscoveredSplits, JobSources, Loss, NewSource, Reads, TELLING_ROWS};
 
 /// See the module's documentation.
 pub(crate) struct Streams;
 
 #[async_trait]
 impl Control for Streams {
-    async fn splits(&self, store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
+    async fn splits(&self, store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         splits::find(store, source).await
     }
 
@@ -123,7 +123,7 @@ impl Control for Streams {
         losses::look(store, catalogue, found).await
     }
 
-    async fn settle(
+    async fn resolve_output(
         &self,
         store: &StoreClient,
         job: &JobRecord,
@@ -131,7 +131,7 @@ impl Control for Streams {
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        output::settle(&own(store, job)?, &job.id, sink, settlement, transactions).await
+        output::resolve_output(&own(store, job)?, &job.id, sink, settlement, transactions).await
     }
 
     async fn restore_warning(

@@ -42,8 +42,8 @@ impl TransactionHandle {
     }
 }
 
-/// See [`Control::settle`](crate::Control::settle).
-pub(super) async fn settle(
+/// See [`Control::resolve_output`](crate::Control::settle).
+pub(super) async fn resolve_output(
     store: &StoreClient,
     job: &JobId,
     sink: &CommittedSink,

@@ -11,10 +11,10 @@ use weir_types::stream::StreamCut;
 use weir_types::{Code, Error, Result};
 
 use super::found;
-use crate::{Found, Names, NewSource};
+use crate::{DiscoveredSplits, Names, NewSource};
 
 /// The partitions of a new job's stream, and the group that keeps its place there.
-pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<Found> {
+pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
     let NewSource { job, operator, spec, names, .. } = *source;
     let option = |key: &str| spec.connector.text(key);
     let stream = stream(&spec.connector)?;
@@ -70,5 +70,5 @@ pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<
         splits::stream_partition(info.partition, from, bounded.then_some(end(info).max(from)))
     };
     let group = Some(ReaderGroup { name, stream });
-    Ok(Found { splits: info.partitions.iter().map(split).collect(), group, warnings: Vec::new() })
+    Ok(DiscoveredSplits { splits: info.partitions.iter().map(split).collect(), group, warnings: Vec::new() })
 }

@@ -8,7 +8,7 @@ use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Descriptor, Format, KEY_FIELDS, OptionKind, OptionSpec,
 };
 use weir_types::graph::ConnectorSpec;
-use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, Place};
+use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE, EXACTLY_ONCE, OutputTarget};
 use weir_types::stream::StreamName;
 
 use crate::formats::{
@@ -124,11 +124,11 @@ impl Connector for Streams {
     }
 
     /// A stream is written for readers who wait, so that it is for its user to choose to have rows late, but once.
-    fn output(&self, table: &ConnectorSpec) -> Result<Option<Place>> {
+    fn output(&self, table: &ConnectorSpec) -> Result<Option<OutputTarget>> {
         if !is_exactly_once(table) {
             return Ok(None);
         }
-        Ok(Some(Place::local("stream", stream(table)?.to_string())))
+        Ok(Some(OutputTarget::local("stream", stream(table)?.to_string())))
     }
 }
 
@@ -149,7 +149,7 @@ pub fn is_exactly_once(table: &ConnectorSpec) -> bool {
 mod tests {
     use super::*;
 
-    fn output(options: &[(&str, &str)]) -> Result<Option<Place>> {
+    fn output(options: &[(&str, &str)]) -> Result<Option<OutputTarget>> {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         KIND.output(&ConnectorSpec { kind: KIND, options })
     }

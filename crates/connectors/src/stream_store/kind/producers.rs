@@ -45,7 +45,7 @@ pub fn decisions(job: &JobId, sink: &CommittedSink, settlement: &Settlement) -> 
 mod tests {
     use weir_types::graph::ConnectorSpec;
     use weir_types::ids::{BarrierId, ChainId, Parallelism};
-    use weir_types::output::{CommitMark, Place, Writers};
+    use weir_types::output::{CommitMark, OutputTarget, Writers};
 
     use super::*;
     use crate::stream_store::KIND;
@@ -61,7 +61,7 @@ mod tests {
         let sink = |chain| CommittedSink {
             uid: "u".to_owned(),
             table: ConnectorSpec { kind: KIND, options: Default::default() },
-            place: Place::local("stream", "a/b".to_owned()),
+            place: OutputTarget::local("stream", "a/b".to_owned()),
             chain: ChainId(chain),
             parallelism: Parallelism::new(3).unwrap(),
         };

@@ -50,7 +50,7 @@ fn pending(state: &State) -> Settlement {
     record(state).output.pending.clone().unwrap()
 }
 
-fn settle(state: &mut State) {
+fn resolve_output(state: &mut State) {
     let settlement = pending(state);
     apply(state, Command::OutputSettled { job: job(1), settlement });
 }
@@ -86,7 +86,7 @@ fn a_savepoint_is_completed_when_its_own_and_all_earlier_output_is_confirmed() {
     apply(&mut state, Command::OutputSettled { job: job(1), settlement: first_settlement });
     assert_eq!(record(&state).output.unconfirmed, transactions(&[3]));
     assert_eq!([&first, &third].map(|id| status(&state, id)), ["COMPLETED", "COMMITTING"]);
-    settle(&mut state);
+    resolve_output(&mut state);
     assert_eq!([&first, &quiet, &third].map(|id| status(&state, id)), ["COMPLETED"; 3]);
 }
 
@@ -94,10 +94,10 @@ fn a_savepoint_is_completed_when_its_own_and_all_earlier_output_is_confirmed() {
 fn a_checkpoint_is_kept_until_the_output_of_the_next_one_is_confirmed() {
     let mut state = writing();
     let older = take(&mut state, 1, Trigger::Periodic, &[1]);
-    settle(&mut state);
+    resolve_output(&mut state);
     take(&mut state, 2, Trigger::Periodic, &[2]);
     assert_eq!(state.snapshots[&older].state, SnapshotState::Completed);
-    settle(&mut state);
+    resolve_output(&mut state);
     assert_eq!(state.snapshots[&older].state, SnapshotState::Deleting);
 }
 
@@ -105,12 +105,12 @@ fn a_checkpoint_is_kept_until_the_output_of_the_next_one_is_confirmed() {
 fn lost_output_fails_the_job_and_only_the_snapshot_before_it_can_be_restored() {
     let mut state = writing();
     let good = take(&mut state, 1, Trigger::Periodic, &[1]);
-    settle(&mut state);
+    resolve_output(&mut state);
     let lost = take(&mut state, 2, Trigger::Periodic, &[2]);
     lose(&mut state);
     assert_eq!(record(&state).state, JobState::Failing);
     assert_eq!(pending(&state), Settlement { commit: None, below: Some(Attempt(2).into()) });
-    settle(&mut state);
+    resolve_output(&mut state);
     assert_eq!(record(&state).state, JobState::Failed);
     assert_eq!(record(&state).failures.last().unwrap().code, Code::OutputLost);
     assert_eq!([&good, &lost].map(|id| status(&state, id)), ["COMPLETED", "OUTPUT_LOST"]);
@@ -127,14 +127,14 @@ fn a_job_that_loses_output_while_it_ends_is_failed() {
         take(&mut state, 1, Trigger::User, &[1]);
         changes.iter().for_each(|next| change(&mut state, 2, 1, *next));
         lose(&mut state);
-        settle(&mut state);
+        resolve_output(&mut state);
         assert_eq!(record(&state).state, JobState::Failed, "{changes:?}");
     }
     let mut state = writing();
     apply(&mut state, Command::Finish { job: job(1), transactions: transactions(&[u64::MAX]) });
     assert_eq!(record(&state).output.unconfirmed, transactions(&[u64::MAX]));
     lose(&mut state);
-    settle(&mut state);
+    resolve_output(&mut state);
     assert_eq!(record(&state).state, JobState::Failed);
 }
 
@@ -148,7 +148,7 @@ fn a_job_is_cancelled_or_failed_after_its_transactions_are_aborted() {
         let mut state = writing();
         changes.iter().for_each(|next| change(&mut state, 2, 1, *next));
         assert_eq!(record(&state).state, before);
-        settle(&mut state);
+        resolve_output(&mut state);
         assert_eq!(record(&state).state, after);
     }
 }

@@ -124,14 +124,14 @@ impl Execution {
     pub(super) fn blame(&mut self, cause: Cause, out: &mut Vec<Action>) {
         if let Some(suspicion) = &mut self.suspicion {
             suspicion.cause = cause;
-            self.settle(out);
+            self.conclude_failure(out);
         }
     }
 
     /// Nobody says more about the cause in time.
     pub(super) fn suspicion_due(&mut self, now: Millis, out: &mut Vec<Action>) {
         if self.suspected_until().is_some_and(|until| until <= now) {
-            self.settle(out);
+            self.conclude_failure(out);
         }
     }
 
@@ -141,7 +141,7 @@ impl Execution {
     }
 
     /// Nobody is left who could say more about the cause.
-    pub(super) fn settle(&mut self, out: &mut Vec<Action>) {
+    pub(super) fn conclude_failure(&mut self, out: &mut Vec<Action>) {
         let Some(Suspicion { cause, at, config }) = self.suspicion.take() else { return };
         let verdict = self.what_follows(at, &cause);
         if verdict.0 == Followed::Fail {

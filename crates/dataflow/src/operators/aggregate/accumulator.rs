@@ -327,9 +327,9 @@ impl Accumulator {
     }
 
     /// Notes what has been taken out, while the keys of its groups are still there.
-    pub(crate) fn settle(&mut self, keys: &KeyTable) -> Result<()> {
+    pub(crate) fn record_removals(&mut self, keys: &KeyTable) -> Result<()> {
         match self {
-            Self::Rows(lists) => lists.settle(keys),
+            Self::Rows(lists) => lists.record_removals(keys),
             _ => Ok(()),
         }
     }

@@ -49,7 +49,7 @@ struct Chains {
 
 /// Values of some rows.
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'a> {
+pub(crate) struct DistinctValues<'a> {
     /// By position: the slot of the group.
     pub(crate) owners: &'a [u32],
     /// By position: the row that the value is in.
@@ -88,8 +88,8 @@ impl Distinct {
     }
 
     /// Notes values under the filters in `bits`, which become those that are new. `entries` is for reuse.
-    pub(crate) fn insert(&mut self, found: Found<'_>, bits: &mut [u64], entries: &mut Vec<u32>) -> Result<()> {
-        let Found { owners, rows, values, hashes } = found;
+    pub(crate) fn insert(&mut self, found: DistinctValues<'_>, bits: &mut [u64], entries: &mut Vec<u32>) -> Result<()> {
+        let DistinctValues { owners, rows, values, hashes } = found;
         let pairs = || rows.iter().zip(owners);
         let hashes: Vec<u64> = pairs().map(|(&row, &owner)| entry_hash(hashes[row as usize], owner.into())).collect();
         let all: Vec<u32> = (0..rows.len() as u32).collect();

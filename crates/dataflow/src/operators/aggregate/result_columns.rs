@@ -21,7 +21,7 @@ use super::table::GroupTable;
 use super::variance::{Moments, Sums};
 
 /// Some slots of a table.
-pub(crate) struct Part<'a> {
+pub(crate) struct TableSlice<'a> {
     pub(crate) table: &'a GroupTable,
     pub(crate) slots: Slots<'a>,
 }
@@ -46,7 +46,12 @@ impl Slots<'_> {
 }
 
 /// A key column.
-pub(crate) fn key_column(parts: &[Part<'_>], column: usize, form: Form, data_type: &DataType) -> Result<ArrayRef> {
+pub(crate) fn key_column(
+    parts: &[TableSlice<'_>],
+    column: usize,
+    form: Form,
+    data_type: &DataType,
+) -> Result<ArrayRef> {
     let keys = parts.iter().flat_map(|part| part.slots.iter().map(|slot| part.table.keys.key(column, slot)));
     match form {
         Form::Word | Form::Float => {
@@ -74,7 +79,7 @@ pub(crate) fn key_column(parts: &[Part<'_>], column: usize, form: Form, data_typ
 }
 
 /// The column of an aggregate.
-pub(crate) fn aggregate_column(parts: &[Part<'_>], index: usize, call: &Call) -> Result<ArrayRef> {
+pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Call) -> Result<ArrayRef> {
     let output = &call.output_type;
     let is_sum = call.fold.function == AggregateFunction::Sum;
     match parts.first().map(|part| &part.table.accumulators[index]) {
@@ -173,7 +178,7 @@ pub(crate) fn aggregate_column(parts: &[Part<'_>], index: usize, call: &Call) ->
 }
 
 /// Lists of which some are arrays already.
-fn arrays(parts: &[Part<'_>], index: usize, element: &FieldRef) -> Result<ArrayRef> {
+fn arrays(parts: &[TableSlice<'_>], index: usize, element: &FieldRef) -> Result<ArrayRef> {
     let mut arrays = Vec::new();
     for part in parts {
         let Accumulator::Rows(rows) = &part.table.accumulators[index] else { continue };
@@ -214,7 +219,7 @@ pub(crate) fn collect<T: Default>(cells: impl Iterator<Item = Option<T>>) -> (Ve
 
 /// The accumulators of `parts`, in order; `pick` names their form.
 fn cells<'a, T: Cell + 'a>(
-    parts: &'a [Part<'_>],
+    parts: &'a [TableSlice<'_>],
     index: usize,
     pick: fn(&Accumulator) -> Option<&Pages<T>>,
 ) -> impl Iterator<Item = &'a T> {

@@ -136,7 +136,7 @@ impl Rows {
     }
 
     /// Forgets what was taken out, whose groups are all in `keys`.
-    pub(super) fn settle(&mut self, keys: &KeyTable) -> Result<()> {
+    pub(super) fn record_removals(&mut self, keys: &KeyTable) -> Result<()> {
         self.gone.drain(..).try_for_each(|slot| self.rows.remove(slot, keys))
     }
 
@@ -297,7 +297,7 @@ mod tests {
                             left.push((*number, row));
                         }
                     }
-                    rows.settle(&KeyTable::new(&[], 0)).unwrap();
+                    rows.record_removals(&KeyTable::new(&[], 0)).unwrap();
                 }
                 let element = Arc::new(Field::new("element", values.data_type().clone(), true));
                 let of = |function, output: &DataType| results([rows.list(1, function)].into_iter(), form, function, output).unwrap();

@@ -18,7 +18,7 @@ use weir_types::graph::AggregateFunction;
 use weir_types::{Code, Error, Result};
 
 use super::accumulator::{Accumulator, Kind, Mean, OVERFLOW};
-use super::distinct::{Found, mask_column, owner_of, value_column};
+use super::distinct::{DistinctValues, mask_column, owner_of, value_column};
 use super::list::List;
 use super::names::{Names, SEEN};
 use super::plan::{Call, Plan, ValueSet, is_text};
@@ -154,7 +154,7 @@ impl GroupTable {
     ) -> Result<()> {
         let owners = self.find_all(input, rows)?;
         let mut bits: Vec<u64> = rows.iter().map(|&row| restored.masks[row as usize]).collect();
-        let found = Found { owners: &owners, rows, values: &restored.values, hashes: &restored.hashes };
+        let found = DistinctValues { owners: &owners, rows, values: &restored.values, hashes: &restored.hashes };
         self.distincts[set].insert(found, &mut bits, &mut Vec::new())
     }
 

@@ -13,7 +13,7 @@ use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
 use super::accumulator::Accumulator;
-use super::distinct::{Distinct, Found, Taken};
+use super::distinct::{Distinct, DistinctValues, Taken};
 use super::plan::{Call, Plan};
 use crate::operators::portion::Room;
 
@@ -202,7 +202,7 @@ impl GroupTable {
                 bits.push(passed);
             }
         }
-        let found = Found { owners: chosen_slots, rows: chosen_rows, values, hashes };
+        let found = DistinctValues { owners: chosen_slots, rows: chosen_rows, values, hashes };
         distinct.insert(found, bits, entries)?;
         let argument = &input.arguments[set.argument];
         feed(&mut self.accumulators, plan, &set.calls, argument, chosen_rows, chosen_slots, bits)
@@ -225,7 +225,7 @@ impl GroupTable {
             let Taken { owners, values, hashes, mut bits } = from.all();
             let owners: Vec<u32> = owners.iter().map(|&slot| scratch.slots[slot as usize]).collect();
             let rows: Vec<u32> = (0..owners.len() as u32).collect();
-            let found = Found { owners: &owners, rows: &rows, values: &values, hashes: &hashes };
+            let found = DistinctValues { owners: &owners, rows: &rows, values: &values, hashes: &hashes };
             into.insert(found, &mut bits, &mut scratch.entries)?;
             let values = values.out_of_key(&set.value_type);
             feed(&mut self.accumulators, plan, &plan.unordered_of(set), &values, &rows, &owners, &bits)?;
@@ -245,7 +245,7 @@ impl GroupTable {
         for (set, distinct) in plan.sets.iter().zip(&mut self.distincts) {
             let Taken { values, hashes, mut bits, .. } = distinct.take_group(from)?;
             let (owners, rows) = (vec![into; hashes.len()], (0..hashes.len() as u32).collect::<Vec<_>>());
-            let found = Found { owners: &owners, rows: &rows, values: &values, hashes: &hashes };
+            let found = DistinctValues { owners: &owners, rows: &rows, values: &values, hashes: &hashes };
             distinct.insert(found, &mut bits, &mut scratch.entries)?;
             let values = values.out_of_key(&set.value_type);
             feed(&mut self.accumulators, plan, &plan.unordered_of(set), &values, &rows, &owners, &bits)?;
@@ -255,8 +255,8 @@ impl GroupTable {
     }
 
     /// Notes what calls have lost, while the keys of all groups are still there.
-    pub(crate) fn settle(&mut self) -> Result<()> {
-        self.accumulators.iter_mut().try_for_each(|accumulator| accumulator.settle(&self.keys))
+    pub(crate) fn record_removals(&mut self) -> Result<()> {
+        self.accumulators.iter_mut().try_for_each(|accumulator| accumulator.record_removals(&self.keys))
     }
 
     /// Gets the long lists of some groups ready to be returned.
@@ -274,7 +274,7 @@ impl GroupTable {
     /// Forgets a group, or a part of one.
     pub(crate) fn remove(&mut self, slot: u32) -> Result<()> {
         self.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
-        self.settle()?;
+        self.record_removals()?;
         self.distincts.iter_mut().try_for_each(|distinct| distinct.take_group(slot).map(drop))?;
         self.keys.remove(slot)
     }

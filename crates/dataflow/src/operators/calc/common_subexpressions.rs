@@ -29,7 +29,7 @@ struct Uses {
 
 /// For which rows a part of an expression is computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Reach {
+enum RowCoverage {
     Few,
     /// Behind an OR.
     Most,
@@ -44,8 +44,8 @@ pub(crate) fn share<'e>(
     width: usize,
 ) -> datafusion::common::Result<Vec<Expr>> {
     let mut uses = HashMap::new();
-    first.iter().for_each(|expr| count(expr, Reach::All, &mut uses));
-    rest.iter().for_each(|expr| count(expr, Reach::Few, &mut uses));
+    first.iter().for_each(|expr| count(expr, RowCoverage::All, &mut uses));
+    rest.iter().for_each(|expr| count(expr, RowCoverage::Few, &mut uses));
     uses.retain(|expr, uses| if is_field(expr) { uses.all > uses.always } else { uses.all > 1 && uses.always > 0 });
     if uses.is_empty() {
         return Ok(Vec::new());
@@ -69,11 +69,11 @@ pub(crate) fn share<'e>(
     Ok(shared)
 }
 
-fn count(expr: &Expr, reach: Reach, uses: &mut HashMap<Expr, Uses>) {
+fn count(expr: &Expr, reach: RowCoverage, uses: &mut HashMap<Expr, Uses>) {
     if is_field(expr) || (is_costly(expr) && !is_volatile(expr)) {
         let uses = uses.entry(Arc::clone(expr)).or_default();
         uses.all += 1;
-        uses.always += usize::from(reach == Reach::All || (reach == Reach::Most && is_harmless(expr)));
+        uses.always += usize::from(reach == RowCoverage::All || (reach == RowCoverage::Most && is_harmless(expr)));
     }
     if let Some(case) = expr.downcast_ref::<CaseExpr>() {
         // The operand and the first condition are looked at for every row.
@@ -83,19 +83,21 @@ fn count(expr: &Expr, reach: Reach, uses: &mut HashMap<Expr, Uses>) {
         }
         for (when, then) in case.when_then_expr() {
             count(when, first, uses);
-            count(then, Reach::Few, uses);
-            first = Reach::Few;
+            count(then, RowCoverage::Few, uses);
+            first = RowCoverage::Few;
         }
         if let Some(otherwise) = case.else_expr() {
-            count(otherwise, Reach::Few, uses);
+            count(otherwise, RowCoverage::Few, uses);
         }
         return;
     }
     let behind_first = match expr.downcast_ref::<BinaryExpr>().map(BinaryExpr::op) {
-        Some(Operator::And) => Reach::Few,
-        Some(Operator::Or) => Reach::Most,
-        _ if expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| call.name() == "coalesce") => Reach::Few,
-        _ => Reach::All,
+        Some(Operator::And) => RowCoverage::Few,
+        Some(Operator::Or) => RowCoverage::Most,
+        _ if expr.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| call.name() == "coalesce") => {
+            RowCoverage::Few
+        }
+        _ => RowCoverage::All,
     };
     let mut reach = reach;
     for child in expr.children() {

@@ -276,7 +276,7 @@ impl Calc {
     }
 
     /// As [`Calc::apply_next`], but leaves out rows that may be on their way out.
-    fn settle_next(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
+    fn apply_next_stable(&mut self, rest: &mut Rest) -> Result<Option<Batch>> {
         let mut unsettled = self.unsettled.take();
         let before = unsettled.as_ref().filter(|unsettled| !unsettled.is_empty()).map(|_| rest.batch.clone());
         let mut result = self.apply_next(rest);
@@ -469,7 +469,7 @@ impl Operator for Calc {
         let Some(mut rest) = self.rest.take() else { return Ok(Progress::Done) };
         // For late rows it is what makes them so, however far other partitions are.
         let watermark = self.watermark.max(out.passed());
-        if let Some(batch) = weir_functions::at_watermark(watermark.0, || self.settle_next(&mut rest))? {
+        if let Some(batch) = weir_functions::at_watermark(watermark.0, || self.apply_next_stable(&mut rest))? {
             out.emit(Output::Main, batch)?;
         }
         self.rest = Some(rest).filter(|rest| !rest.is_empty());

@@ -143,7 +143,7 @@ mod tests {
             let released = vec![Released { hashes: half(index), until_ms }];
             OperatorSnapshot { released, ..OperatorSnapshot::default() }
         };
-        groups.restored(Horizon::restored(&[(0, 19), (1, 9)].map(part), KeyRange::FULL)).unwrap();
+        groups.finish_restore(Horizon::restored(&[(0, 19), (1, 9)].map(part), KeyRange::FULL)).unwrap();
 
         let (mut out, windows) = (Collected::default(), (0..20).map(|key| (key, 15)).collect::<Vec<_>>());
         groups.process(batch(&windows), &mut out).unwrap();

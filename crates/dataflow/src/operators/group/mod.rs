@@ -37,7 +37,7 @@ use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::accumulator::Accumulator;
 use crate::operators::aggregate::plan::{Call, Plan};
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::{Portion, Room, WIDE_BYTES};
 use aging::Aging;
@@ -204,12 +204,12 @@ impl GroupAggregate {
             table.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
             counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
         }
-        table.settle()
+        table.record_removals()
     }
 
     /// The aggregates of the touched groups as they are now.
     fn results(&self) -> Result<Vec<ArrayRef>> {
-        let parts = [Part { table: &self.table, slots: Slots::List(&self.touched.slots) }];
+        let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
         let calls = self.plan.calls.iter().enumerate();
         calls.map(|(index, call)| aggregate_column(&parts, index, call)).collect()
     }
@@ -229,7 +229,7 @@ impl GroupAggregate {
         if emitted.ops.is_empty() {
             return Ok(());
         }
-        let parts = [Part { table: &self.table, slots: Slots::List(&self.touched.slots) }];
+        let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.touched.slots) }];
         let mut columns = Vec::with_capacity(self.output.fields().len());
         for (key, &form) in self.plan.key_forms.iter().enumerate() {
             let values = key_column(&parts, key, form, self.output.field(key).data_type())?;
@@ -269,7 +269,7 @@ impl GroupAggregate {
     /// Forgets touched groups that have no rows left.
     fn sweep(&mut self) -> Result<()> {
         let Some(rows) = &self.rows else { return Ok(()) };
-        self.table.settle()?;
+        self.table.record_removals()?;
         for (&slot, existed) in self.touched.slots.iter().zip(&self.touched.existed) {
             if *rows.get(slot) > 0 {
                 continue;
@@ -364,7 +364,7 @@ impl Operator for GroupAggregate {
         self.restore_rows(&state)
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         self.restore_order();
         let restored = std::mem::take(&mut self.restored);
         if self.table.wide_bytes() > 0 {

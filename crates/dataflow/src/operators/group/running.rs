@@ -5,7 +5,7 @@ use arrow::compute::{concat, take};
 use weir_types::Result;
 
 use super::{GroupAggregate, failed};
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column};
 use crate::operators::aggregate::table::Input;
 
 impl GroupAggregate {
@@ -33,7 +33,7 @@ impl GroupAggregate {
         for step in rows.chunk_by(|&a, &b| steps[a as usize] == steps[b as usize]) {
             self.table.update(&self.plan, &input, step, &mut self.scratch)?;
             self.note_run();
-            let parts = [Part { table: &self.table, slots: Slots::List(&self.scratch.slots) }];
+            let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.scratch.slots) }];
             for (index, (call, results)) in self.plan.calls.iter().zip(&mut results).enumerate() {
                 results.push(aggregate_column(&parts, index, call)?);
             }

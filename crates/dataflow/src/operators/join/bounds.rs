@@ -15,7 +15,7 @@ const STEPS: i64 = 64;
 
 /// What event time says about rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum BoundKind {
     /// How far two of them may be apart.
     Interval,
     /// Which window they are in: those that are too late for theirs are left out.
@@ -29,7 +29,7 @@ pub(super) enum By {
 /// See the module's documentation.
 #[derive(Debug)]
 pub(super) struct Bounds {
-    pub(super) by: By,
+    pub(super) by: BoundKind,
     inputs: [InputTime; 2],
     /// Rows go when this many milliseconds have passed together.
     step_ms: i64,
@@ -52,19 +52,19 @@ impl Bounds {
     pub(super) fn new(bounds: &TimeBounds, inputs: [&SchemaRef; 2]) -> Result<Self> {
         let (by, waits_ms, step_ms) = match *bounds {
             // A window's last instant lies before its end.
-            TimeBounds::Window { .. } => (By::Window, [Some(-1); 2], 1),
-            TimeBounds::Version { .. } => (By::Version, [Some(0); 2], 1),
+            TimeBounds::Window { .. } => (BoundKind::Window, [Some(-1); 2], 1),
+            TimeBounds::Version { .. } => (BoundKind::Version, [Some(0); 2], 1),
             TimeBounds::Interval { lower_ms, upper_ms, .. } => {
                 let span = upper_ms.checked_sub(lower_ms).filter(|span| *span >= 0);
                 let span = span.ok_or_else(|| Error::invalid("the times of a join's rows can never match"))?;
                 // Times are rounded down to milliseconds.
                 let waits_ms = [upper_ms, lower_ms.saturating_neg()].map(|wait_ms| Some(wait_ms.saturating_add(1)));
-                (By::Interval, waits_ms, (span / STEPS).max(1))
+                (BoundKind::Interval, waits_ms, (span / STEPS).max(1))
             }
             TimeBounds::Until { waits_ms, .. } => {
                 let waits_ms = waits_ms.map(|wait_ms| Some(wait_ms?.saturating_add(1)));
                 let longest = waits_ms.into_iter().flatten().max().unwrap_or(0);
-                (By::Until, waits_ms, (longest / STEPS).max(1))
+                (BoundKind::Until, waits_ms, (longest / STEPS).max(1))
             }
         };
         let columns = bounds.columns();
@@ -76,7 +76,7 @@ impl Bounds {
         };
         let longest = waits_ms.into_iter().flatten().max().unwrap_or(0).max(0);
         let reach_ms = longest.saturating_add(step_ms);
-        let delay_ms = if by == By::Interval { reach_ms } else { 0 };
+        let delay_ms = if by == BoundKind::Interval { reach_ms } else { 0 };
         Ok(Self { by, inputs: [time(0)?, time(1)?], step_ms, delay_ms, reach_ms })
     }
 

@@ -11,7 +11,7 @@ use hashbrown::HashMap;
 use weir_types::Result;
 
 use super::Join;
-use super::paired_columns::{Found, Pairs};
+use super::paired_columns::{GatherCache, Pairs};
 use super::pending::Pending;
 use super::plan::InputColumn;
 use super::ranges::{Term, Value};
@@ -147,7 +147,8 @@ impl Join {
 
     fn values_of_kept(&self, kept: usize, term: &Term, slots: &[u32]) -> Result<Vec<Value>> {
         let (plan, keys, side) = (&self.plan, &self.keys, &self.sides[kept]);
-        let (pairs, found) = (Pairs { plan, keys, kept, side, batch: None, rows: slots, slots }, Found::default());
+        let (pairs, found) =
+            (Pairs { plan, keys, kept, side, batch: None, rows: slots, slots }, GatherCache::default());
         let columns = term.reads.iter().map(|&column| pairs.column(&found, InputColumn { input: kept, column }));
         term.values(columns.collect::<Result<_>>()?)
     }

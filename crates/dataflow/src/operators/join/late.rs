@@ -10,7 +10,7 @@ use weir_state::keys::KeyValue;
 use super::Join;
 use super::pending::{Candidates, Pending};
 use super::side::NONE;
-use crate::operators::sorted::Place;
+use crate::operators::sorted::ColumnLocation;
 
 /// By slot of a late row: the event time that its partition had passed before it.
 pub(super) type Passed = HashMap<u32, i64>;
@@ -20,8 +20,8 @@ impl Join {
     pub(super) fn time_of(&self, input: usize, slot: u32) -> Option<i64> {
         let (plan, side) = (&self.plan.inputs[input], &self.sides[input]);
         match plan.places[self.plan.bounds.as_ref()?.column(input)] {
-            Place::Value(value) => side.rows.get(slot).word(value),
-            Place::Key(key) => match self.keys.key(key, side.rows.owner(slot)) {
+            ColumnLocation::Value(value) => side.rows.get(slot).word(value),
+            ColumnLocation::Key(key) => match self.keys.key(key, side.rows.owner(slot)) {
                 KeyValue::Word(time) => Some(time),
                 _ => None,
             },

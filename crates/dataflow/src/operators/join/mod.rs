@@ -24,13 +24,14 @@
 
 mod bounds;
 mod index;
+mod intake;
 mod late;
+mod match_counts;
 mod netting;
 mod paired_columns;
 mod pending;
 mod plan;
 mod ranges;
-mod settle;
 mod side;
 mod snapshot;
 mod tree;
@@ -39,10 +40,8 @@ mod versions;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::buffer::ScalarBuffer;
 use arrow_schema::SchemaRef;
-use weir_state::key_hash::hash_values;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
-use weir_state::values::Values;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{JoinKind, JoinSpec, Output};
 use weir_types::key_range::KeyRange;
@@ -51,10 +50,9 @@ use weir_types::{Error, Result};
 use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
-use crate::operators::sorted::check_range;
 use crate::operators::ttl::StateTtl;
-use bounds::By;
-use paired_columns::{Found, Pairs, failed};
+use bounds::BoundKind;
+use paired_columns::{GatherCache, Pairs, failed};
 use pending::{Candidates, Emitted, LEFT_OUT, Listed, PAIRS_MAX, Pending};
 use plan::JoinPlan;
 use side::{NONE, Side};
@@ -77,7 +75,7 @@ pub struct Join {
     /// Rows of the left input that are of no use any more; they are read until the batch is done.
     gone: Vec<u32>,
     /// Rows that were to go at this watermark or before it have gone.
-    gone_until: Horizon,
+    expired_until: Horizon,
     late_rows: u64,
     compared_pairs: u64,
     /// Where rows have a time to live.
@@ -101,7 +99,7 @@ impl Join {
             candidates: Candidates::default(),
             emitted: Emitted::default(),
             gone: Vec::new(),
-            gone_until: Horizon::new(range),
+            expired_until: Horizon::new(range),
             late_rows: 0,
             compared_pairs: 0,
             clock: None,
@@ -128,119 +126,6 @@ impl Join {
     /// How many pairs of rows it has looked at: the measure of its work that is the same on every machine.
     pub fn compared_pairs(&self) -> u64 {
         self.compared_pairs
-    }
-
-    /// Keeps the rows of a batch, and finds out where their partners are.
-    fn take_in(&mut self, input: usize, batch: Batch, passed: i64) -> Result<Pending> {
-        let batch = batch.settled()?;
-        let (columns, rows) = (batch.rows.columns(), batch.len());
-        let side_plan = &self.plan.inputs[input];
-        let keys = side_plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
-        let values = side_plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
-        let mut hashes = Vec::new();
-        hash_values(&keys, rows, &mut hashes);
-        check_range(self.range, &hashes)?;
-        let ends = match &self.plan.bounds {
-            Some(bounds) => bounds.ends(input, |column| &columns[column])?,
-            None => None,
-        };
-        let mut kept = vec![NONE; rows];
-        let by = self.plan.bounds.as_ref().map(|bounds| bounds.by);
-        if let Some(ends) = ends.as_ref().filter(|_| by == Some(By::Window)) {
-            let late = |(row, end): &(usize, &i64)| **end <= self.gone_until.of(hashes[*row]).max(passed);
-            for (row, _) in ends.iter().enumerate().filter(late) {
-                kept[row] = LEFT_OUT;
-                self.late_rows += 1;
-            }
-        }
-        let matching = self.matching(&keys, &kept);
-        let mut slots = Vec::new();
-        self.keys.lookup_or_insert(&hashes, &keys, &matching, &mut slots)?;
-        self.sides.iter_mut().for_each(|side| side.reserve(self.keys.slots()));
-        let mut by_row = slots;
-        if matching.len() < rows {
-            let found = std::mem::replace(&mut by_row, vec![NONE; rows]);
-            matching.iter().zip(found).for_each(|(&row, key)| by_row[row as usize] = key);
-        }
-        let netted = self.net((input, &batch), (&by_row, &values), &mut kept)?;
-        self.update_indexes(1 - input, &by_row)?;
-        let other = &self.sides[1 - input];
-        let mut firsts: Vec<u32> =
-            by_row.iter().map(|&key| if key == NONE { NONE } else { other.first(key) }).collect();
-        if by == Some(By::Version) {
-            // Which version it is, is known when event time has come to the row.
-            firsts.fill(NONE);
-        }
-        let only_keys = self.plan.only_keys_of(input);
-        for (row, &key) in by_row.iter().enumerate().filter(|(_, key)| **key != NONE) {
-            if kept[row] == LEFT_OUT {
-                firsts[row] = NONE;
-                continue;
-            }
-            let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
-            let is_gone = op == RowOp::Delete as u8 || op == RowOp::UpdateBefore as u8;
-            if is_gone && self.plan.takes_back(input) {
-                let end = ends.as_ref().map(|ends| ends[row]);
-                let was_there = self.sides[input].take_back(&self.keys, &values, (key, row), end)?;
-                if let Some(end) = end {
-                    let is_joined = !was_there && end <= self.gone_until.of(hashes[row]);
-                    (kept[row], firsts[row]) =
-                        if is_joined { (NONE, self.version_at(key, end)) } else { (LEFT_OUT, NONE) };
-                }
-                continue;
-            }
-            if op == RowOp::UpdateBefore as u8 {
-                // The next version says when this one ends.
-                continue;
-            }
-            let side = &mut self.sides[input];
-            if only_keys && side.first(key) != NONE {
-                // What it matches has matched another one already, which stands for this one, too.
-                if self.clock.is_some() {
-                    side.rows.mark(side.first(key));
-                }
-                firsts[row] = NONE;
-                continue;
-            }
-            match ends.as_ref().map(|ends| ends[row]) {
-                None => kept[row] = side.add(&values, key, row)?,
-                Some(end) if end > self.gone_until.of(hashes[row]) || by == Some(By::Version) => {
-                    kept[row] = side.add(&values, key, row)?;
-                    // Rows were joined without a version that comes behind event time, as those of an idle partition may. So they are
-                    // taken back without it.
-                    let joined_until = self.gone_until.of(hashes[row]);
-                    let is_behind = input == 1 && self.plan.retracting[0] && end <= joined_until;
-                    let passed = if is_behind { passed.max(joined_until) } else { passed };
-                    if passed > i64::MIN && self.plan.bounds.as_ref().is_some_and(|at| at.may_be_late(end, passed)) {
-                        side.passed.insert(kept[row], passed);
-                    }
-                    // Which version a late row belongs to, or is, is not known before the others are there.
-                    side.ends.add(if by == Some(By::Version) { end.max(passed) } else { end }, kept[row]);
-                    if let Some(deleted) = side.deleted.as_mut().filter(|_| is_gone) {
-                        *deleted.get_mut(kept[row]) = true;
-                    }
-                }
-                Some(_) => {}
-            }
-        }
-        Ok(Pending::new(input, batch, by_row, kept, firsts).judged(ends, passed).with_netted(netted))
-    }
-
-    /// The rows that can have partners.
-    fn matching(&self, keys: &[Values], kept: &[u32]) -> Vec<u32> {
-        let strict: Vec<&Values> = keys
-            .iter()
-            .zip(&self.plan.nulls_equal)
-            .filter(|(key, equal)| !**equal && key.nulls.is_some())
-            .map(|(key, _)| key)
-            .collect();
-        let rows = 0..kept.len() as u32;
-        if strict.is_empty() && !kept.contains(&LEFT_OUT) {
-            return rows.collect();
-        }
-        let matches =
-            |row: &u32| kept[*row as usize] != LEFT_OUT && !strict.iter().any(|key| key.is_null(*row as usize));
-        rows.filter(matches).collect()
     }
 
     /// Emits some pairs of the rows that are pending.
@@ -288,7 +173,7 @@ impl Join {
         if !some.is_empty() {
             let (rows, slots, ops) = (&rows[some.clone()], &slots[some.clone()], &ops[some.clone()]);
             let batch = pending.map(|pending| &pending.batch.rows);
-            let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, Found::default());
+            let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, GatherCache::default());
             let columns = plan.output.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
             let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let batch = RecordBatch::try_new_with_options(SchemaRef::clone(&plan.schema), columns, &options)
@@ -316,9 +201,9 @@ impl Join {
     /// Lets rows go that can find no partner at this watermark; some at a time.
     fn expire(&mut self, watermark_ms: i64, out: &mut dyn Collector) -> Result<Progress> {
         match self.plan.bounds.as_ref().map(|bounds| bounds.by) {
-            Some(By::Version) => return self.join_versions(watermark_ms, out),
+            Some(BoundKind::Version) => return self.join_versions(watermark_ms, out),
             // A job that was drained may go on where it ended, with rows that match.
-            Some(By::Until) if watermark_ms == i64::MAX => return Ok(Progress::Done),
+            Some(BoundKind::Until) if watermark_ms == i64::MAX => return Ok(Progress::Done),
             _ => {}
         }
         for input in 0..2 {
@@ -347,8 +232,8 @@ impl Operator for Join {
         self.restore_rows(&state)
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
-        self.gone_until = horizon;
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
+        self.expired_until = horizon;
         Ok(())
     }
 
@@ -384,7 +269,7 @@ impl Operator for Join {
             return Err(Error::internal("a join got an update that the planner did not announce"));
         }
         while self.forget_old()? == Progress::More {}
-        self.pending = Some(self.take_in(input, batch, out.passed().0)?);
+        self.pending = Some(self.apply_batch(input, batch, out.passed().0)?);
         self.step(out)
     }
 
@@ -396,7 +281,7 @@ impl Operator for Join {
         if self.expire(watermark.0, out)? == Progress::More {
             return Ok(Progress::More);
         }
-        self.gone_until.advance(watermark.0);
+        self.expired_until.advance(watermark.0);
         Ok(Progress::Done)
     }
 
@@ -405,7 +290,7 @@ impl Operator for Join {
     }
 
     fn horizon(&self) -> Option<Horizon> {
-        self.plan.bounds.as_ref().map(|_| self.gone_until.clone())
+        self.plan.bounds.as_ref().map(|_| self.expired_until.clone())
     }
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {

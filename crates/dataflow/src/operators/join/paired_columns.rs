@@ -13,7 +13,7 @@ use weir_types::{Error, Result};
 use super::plan::{InputColumn, JoinPlan};
 use super::side::{NONE, Side};
 use crate::operators::aggregate::result_columns::collect;
-use crate::operators::sorted::Place;
+use crate::operators::sorted::ColumnLocation;
 use crate::select::take;
 
 /// Rows that belong together: one of the input that a batch came from, and one of the other that is kept. [`NONE`] stands
@@ -32,7 +32,7 @@ pub(super) struct Pairs<'a> {
 
 /// What several columns need.
 #[derive(Default)]
-pub(super) struct Found<'a> {
+pub(super) struct GatherCache<'a> {
     /// Row numbers; none: they are those of all rows in order.
     indices: OnceCell<Option<UInt32Array>>,
     repeated: OnceCell<Option<Repeated>>,
@@ -74,7 +74,11 @@ impl Repeated {
 
 impl<'a> Pairs<'a> {
     /// One column of them.
-    pub(super) fn column(&self, found: &Found<'a>, InputColumn { input, column }: InputColumn) -> Result<ArrayRef> {
+    pub(super) fn column(
+        &self,
+        found: &GatherCache<'a>,
+        InputColumn { input, column }: InputColumn,
+    ) -> Result<ArrayRef> {
         let field = self.plan.inputs[input].input.field(column);
         if input != self.kept {
             return match self.batch {
@@ -85,8 +89,8 @@ impl<'a> Pairs<'a> {
         let repeated = found.repeated.get_or_init(|| Repeated::among(self.slots)).as_ref();
         let slots = repeated.map_or(self.slots, |repeated| &repeated.slots);
         let values = match self.plan.inputs[input].places[column] {
-            Place::Key(key) => self.of_keys(slots, key, field.data_type()),
-            Place::Value(value) => self.of_kept((found, slots), value, field.data_type()),
+            ColumnLocation::Key(key) => self.of_keys(slots, key, field.data_type()),
+            ColumnLocation::Value(value) => self.of_kept((found, slots), value, field.data_type()),
         }?;
         match repeated {
             Some(Repeated { picks, .. }) => take(&values, picks).map_err(|error| failed(&error)),
@@ -94,7 +98,7 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    fn of_batch(&self, found: &Found<'_>, column: &ArrayRef) -> Result<ArrayRef> {
+    fn of_batch(&self, found: &GatherCache<'_>, column: &ArrayRef) -> Result<ArrayRef> {
         let indices = found.indices.get_or_init(|| {
             let all = self.rows.len() == column.len() && self.rows.iter().zip(0..).all(|(&row, index)| row == index);
             (!all).then(|| {
@@ -135,7 +139,12 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    fn of_kept(&self, (found, slots): (&Found<'a>, &[u32]), column: usize, data_type: &DataType) -> Result<ArrayRef> {
+    fn of_kept(
+        &self,
+        (found, slots): (&GatherCache<'a>, &[u32]),
+        column: usize,
+        data_type: &DataType,
+    ) -> Result<ArrayRef> {
         let side = self.side;
         // Each row is looked up once, whatever number of columns is read of it.
         let rows = found.packed.get_or_init(|| {

@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 
 use super::Join;
 use super::netting::Netted;
-use super::paired_columns::{Found, Pairs, failed};
+use super::paired_columns::{GatherCache, Pairs, failed};
 use super::ranges::Value;
 use super::side::NONE;
 use crate::element::{Batch, RowOp};
@@ -208,7 +208,7 @@ impl Join {
             self.ask_twins(pending, &mut candidates)?;
         }
         if self.plan.kind.counts(0) || self.plan.kind.counts(1) {
-            self.settle(pending, &candidates);
+            self.track_matches(pending, &candidates);
         } else {
             if !candidates.stay.is_empty() {
                 let mut stay = std::mem::take(&mut candidates.stay).into_iter();
@@ -314,7 +314,7 @@ impl Join {
         let Some(condition) = self.plan.condition.as_ref().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let kept = 1 - pending.input;
         let (plan, keys, side, batch) = (&self.plan, &self.keys, &self.sides[kept], Some(&pending.batch.rows));
-        let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, Found::default());
+        let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, GatherCache::default());
         let columns = condition.reads.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);

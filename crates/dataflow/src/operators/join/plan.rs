@@ -8,7 +8,7 @@ use weir_state::values::Form;
 use weir_types::graph::{JoinKind, JoinSpec, TimeBounds};
 use weir_types::{Error, Result};
 
-use super::bounds::{Bounds, By};
+use super::bounds::{BoundKind, Bounds};
 use super::ranges::Ranges;
 use crate::operators::calc::Expr;
 use crate::operators::sorted::RowPlan;
@@ -135,16 +135,16 @@ impl JoinPlan {
 
     /// Whether rows of the right input are versions.
     pub(super) fn has_versions(&self) -> bool {
-        self.bounds.as_ref().is_some_and(|bounds| bounds.by == By::Version)
+        self.bounds.as_ref().is_some_and(|bounds| bounds.by == BoundKind::Version)
     }
 
     /// Whether what a late row is paired with depends on what its partition had passed before it.
     pub(super) fn judges_late_rows(&self) -> bool {
-        self.bounds.as_ref().is_some_and(|bounds| matches!(bounds.by, By::Interval | By::Until))
+        self.bounds.as_ref().is_some_and(|bounds| matches!(bounds.by, BoundKind::Interval | BoundKind::Until))
     }
 
     /// Whether rows of an input are taken back as they were. A version is not: it ends.
-    pub(super) fn takes_back(&self, input: usize) -> bool {
+    pub(super) fn retracts_rows(&self, input: usize) -> bool {
         self.retracting[input] && !(input == 1 && self.has_versions())
     }
 

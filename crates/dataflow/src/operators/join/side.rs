@@ -51,7 +51,7 @@ impl Side {
             first: Pages::new(),
             next: Pages::new(),
             previous: go.then(Pages::new),
-            identity: plan.takes_back(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
+            identity: plan.retracts_rows(input).then(|| Identity::with_volatile(rows, &plan.volatile[input])),
             partners: plan.kind.counts(input).then(Pages::new),
             deleted: (input == 1 && plan.versions_end).then(Pages::new),
             ends: Ends::default(),
@@ -134,7 +134,7 @@ impl Side {
     }
 
     /// Forgets a row that equals one of a batch, which goes at the watermark `end` if event time says; answers whether there was one.
-    pub(super) fn take_back(
+    pub(super) fn retract(
         &mut self,
         keys: &KeyTable,
         values: &[Values],

@@ -20,7 +20,7 @@ use super::Join;
 use crate::clock::Clock;
 use crate::operator::Frozen;
 use crate::operators::aggregate::state::check_rows;
-use crate::operators::sorted::Place;
+use crate::operators::sorted::ColumnLocation;
 use crate::operators::sorted::snapshot::written_ms;
 
 /// What the tables are called.
@@ -115,8 +115,8 @@ impl Join {
         let Some(bounds) = &self.plan.bounds else { return Ok(None) };
         let plan = &self.plan.inputs[input];
         bounds.ends(input, |column| match plan.places[column] {
-            Place::Key(key) => batch.column(1 + key),
-            Place::Value(value) => batch.column(2 + plan.keys.len() + value),
+            ColumnLocation::Key(key) => batch.column(1 + key),
+            ColumnLocation::Value(value) => batch.column(2 + plan.keys.len() + value),
         })
     }
 }

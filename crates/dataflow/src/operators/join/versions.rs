@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 use weir_types::Result;
 
 use super::Join;
-use super::paired_columns::{Found, Pairs, failed};
+use super::paired_columns::{GatherCache, Pairs, failed};
 use super::pending::{PAIRS_MAX, Pending};
 use super::plan::InputColumn;
 use super::side::NONE;
@@ -113,7 +113,8 @@ impl Join {
     fn left_rows(&self, slots: &[u32]) -> Result<RecordBatch> {
         let schema = SchemaRef::clone(&self.plan.inputs[0].input);
         let (plan, keys, side) = (&self.plan, &self.keys, &self.sides[0]);
-        let (pairs, found) = (Pairs { plan, keys, kept: 0, side, batch: None, rows: slots, slots }, Found::default());
+        let (pairs, found) =
+            (Pairs { plan, keys, kept: 0, side, batch: None, rows: slots, slots }, GatherCache::default());
         let columns = 0..schema.fields().len();
         let columns = columns.map(|column| pairs.column(&found, InputColumn { input: 0, column }));
         let columns = columns.collect::<Result<Vec<_>>>()?;

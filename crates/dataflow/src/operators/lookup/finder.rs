@@ -116,7 +116,7 @@ impl Finder {
     }
 
     /// Makes finding faster, once many rows are in.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn build_index(&mut self) {
         if let Self::Words(words) = self {
             words.condense();
         }

@@ -168,8 +168,8 @@ impl Index {
     }
 
     /// Makes lookups faster, once a table has been read.
-    pub fn settle(&mut self) {
-        self.finder.settle();
+    pub fn build_index(&mut self) {
+        self.finder.build_index();
     }
 
     /// Rows that others have not taken the place of.

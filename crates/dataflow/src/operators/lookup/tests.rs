@@ -69,7 +69,7 @@ async fn join(spec: LookupJoinSpec, rows: RecordBatch) -> (LookupJoin, mpsc::Sen
     let (sender, changes) = mpsc::channel(8);
     let mut index = Index::new(&spec).unwrap();
     index.append(rows).unwrap();
-    index.settle();
+    index.build_index();
     sender.send(Ok(Change::Read(Box::new(index)))).await.ok().unwrap();
     (LookupJoin::new(spec, joined_schema(), changes, 2).await.unwrap(), sender)
 }
@@ -213,7 +213,7 @@ proptest! {
                 model.push(row);
             }
             if settled {
-                index.settle();
+                index.build_index();
             }
         }
         prop_assert_eq!(index.len(), model.len());

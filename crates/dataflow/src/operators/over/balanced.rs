@@ -11,7 +11,7 @@ use weir_types::Result;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{Anew, Slide};
-use super::queue::{FrameState, Part, join};
+use super::queue::{FrameState, PartialAggregate, join};
 
 /// Frames over rows that have these numbers.
 pub(super) struct Balanced<'a> {
@@ -52,7 +52,7 @@ struct Totals<'a, T, V, C> {
     combine: C,
 }
 
-impl<T: Part, V: Fn(usize) -> Option<T>, C: Fn(T, T) -> T> Totals<'_, T, V, C> {
+impl<T: PartialAggregate, V: Fn(usize) -> Option<T>, C: Fn(T, T) -> T> Totals<'_, T, V, C> {
     fn joined(&self, left: Option<T>, row: usize, right: Option<T>) -> Option<T> {
         join(join(left, (self.value)(row), &self.combine), right, &self.combine)
     }
@@ -70,7 +70,7 @@ impl<T: Part, V: Fn(usize) -> Option<T>, C: Fn(T, T) -> T> Totals<'_, T, V, C> {
 }
 
 impl Slide for Balanced<'_> {
-    fn over<T: Part>(
+    fn over<T: PartialAggregate>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,

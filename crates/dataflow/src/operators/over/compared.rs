@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use hashbrown::HashMap;
 
-use super::reach::Reach;
+use super::frame_bounds::FrameBounds;
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{Input, Sorted};
 
@@ -63,7 +63,7 @@ impl Side {
     }
 
     /// Gives frames to the members from `base` on, but for so many at the start and at the end.
-    fn add_frames(&mut self, sorted: &Sorted, reach: Reach, base: usize, margins: (usize, usize)) {
+    fn add_frames(&mut self, sorted: &Sorted, reach: FrameBounds, base: usize, margins: (usize, usize)) {
         let wanted = margins.0..self.members.len() - base - margins.1;
         self.own.extend(base + wanted.start..base + wanted.end);
         let frames = reach.each(sorted, &self.members[base..], wanted);
@@ -81,14 +81,15 @@ struct Cluster {
 
 impl Compared {
     /// Adds the rows that the changes of one key bear on.
-    pub(super) fn add(&mut self, sorted: &Sorted, reach: Reach, changes: &[Change]) {
+    pub(super) fn add(&mut self, sorted: &Sorted, reach: FrameBounds, changes: &[Change]) {
         let Some(first) = changes.first() else { return };
         let (list, nothing) = (&sorted.lists[first.key as usize], Input::default());
         let (len, list) = (list.len(), list.ranked());
         let mut clusters: Vec<Cluster> = Vec::new();
         for &change in changes {
             let rank = list.find(|other| sorted.compare_with_age(&nothing, other, change.entry).is_lt());
-            let around = |reach: Reach| reach.around(sorted, (change.entry, rank), len, |_, before| list.find(before));
+            let around =
+                |reach: FrameBounds| reach.around(sorted, (change.entry, rank), len, |_, before| list.find(before));
             let (read, affected) = (around(reach.read()), around(reach.affected()));
             match clusters.last_mut().filter(|last| read.start <= last.read.end) {
                 Some(last) => {

@@ -15,7 +15,7 @@ use super::distinct::DistinctValues;
 use super::queue::{self, FrameState};
 use crate::operators::aggregate::accumulator::{Accumulator, Kind, Mean, add_wide, replaces};
 use crate::operators::aggregate::plan::{Call, Plan};
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::aggregate::variance::{Moments, Sums};
 use crate::operators::sorted::list::Entry;
@@ -165,7 +165,7 @@ impl Calls {
                 *accumulator = counted;
             }
         }
-        let parts = [Part { table: &table, slots: Slots::Range(0, frames.len()) }];
+        let parts = [TableSlice { table: &table, slots: Slots::Range(0, frames.len()) }];
         let calls = self.plan.calls.iter().enumerate();
         calls.map(|(index, call)| aggregate_column(&parts, index, call)).collect()
     }
@@ -174,7 +174,7 @@ impl Calls {
 /// Goes over frames with what is known of the rows in them. `put` gets what those of each frame come to, in their order.
 pub(super) trait Slide {
     /// Combines the values of rows, where what they come to can be put together from parts.
-    fn over<T: queue::Part>(
+    fn over<T: queue::TableSlice>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,
@@ -194,7 +194,7 @@ pub(super) trait Slide {
 pub(super) struct Anew<'a>(pub(super) &'a [Range<usize>]);
 
 impl Slide for Anew<'_> {
-    fn over<T: queue::Part>(
+    fn over<T: queue::TableSlice>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,

@@ -307,9 +307,9 @@ impl Operator for Ordered {
         }
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         if let Some(totals) = &mut self.totals {
-            totals.restored(horizon.clone())?;
+            totals.finish_restore(horizon.clone())?;
         }
         let keys = self.sorted.put_in_order();
         if let Some(running) = &mut self.running {

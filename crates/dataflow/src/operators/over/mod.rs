@@ -18,11 +18,11 @@ mod balanced;
 mod compared;
 mod distinct;
 mod fill;
+mod frame_bounds;
 pub(crate) mod frames;
 mod inserts;
 mod positional;
 mod queue;
-mod reach;
 mod running;
 mod updates;
 

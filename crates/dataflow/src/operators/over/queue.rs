@@ -20,21 +20,21 @@ pub(super) const LONG: usize = 32;
 const SPARE_BYTES_MAX: usize = 1 << 20;
 
 /// What the values of some rows come to.
-pub(super) trait Part: Clone + Debug + 'static {
+pub(super) trait PartialAggregate: Clone + Debug + 'static {
     /// Bytes that it points to, unless its neighbour points to the same.
     fn heap_bytes(&self, _neighbour: Option<&Self>) -> usize {
         0
     }
 }
 
-impl Part for i64 {}
-impl Part for f64 {}
-impl Part for i128 {}
-impl<T: Clone + Debug + 'static> Part for Mean<T> {}
-impl Part for Sums {}
-impl Part for Moments {}
+impl PartialAggregate for i64 {}
+impl PartialAggregate for f64 {}
+impl PartialAggregate for i128 {}
+impl<T: Clone + Debug + 'static> PartialAggregate for Mean<T> {}
+impl PartialAggregate for Sums {}
+impl PartialAggregate for Moments {}
 
-impl Part for Arc<[u8]> {
+impl PartialAggregate for Arc<[u8]> {
     fn heap_bytes(&self, neighbour: Option<&Self>) -> usize {
         if neighbour.is_some_and(|neighbour| Arc::ptr_eq(self, neighbour)) { 0 } else { self.len() }
     }
@@ -76,11 +76,11 @@ pub(super) fn join<T>(a: Option<T>, b: Option<T>, combine: impl Fn(T, T) -> T) -
     }
 }
 
-fn heap_bytes<T: Part>(value: Option<&T>, neighbour: Option<&Option<T>>) -> usize {
+fn heap_bytes<T: PartialAggregate>(value: Option<&T>, neighbour: Option<&Option<T>>) -> usize {
     value.map_or(0, |value| value.heap_bytes(neighbour.and_then(Option::as_ref)))
 }
 
-impl<T: Part> FrameState for Queue<T> {
+impl<T: PartialAggregate> FrameState for Queue<T> {
     fn clear(&mut self) {
         self.front.clear();
         self.back.clear();
@@ -96,7 +96,7 @@ impl<T: Part> FrameState for Queue<T> {
     }
 }
 
-impl<T: Part> Queue<T> {
+impl<T: PartialAggregate> Queue<T> {
     /// Puts a value, or a row without one, behind the others.
     pub(super) fn push(&mut self, value: Option<T>, combine: impl Fn(T, T) -> T) {
         self.heap_bytes += heap_bytes(value.as_ref(), None);

@@ -13,7 +13,7 @@ use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
 use super::frames::{Calls, Slide, put_total, slide_call, slides};
-use super::queue::{AnyFrames, ByKey, FrameState, Part, Queue};
+use super::queue::{AnyFrames, ByKey, FrameState, PartialAggregate, Queue};
 use crate::operators::aggregate::accumulator::{Kind, Mean};
 use crate::operators::aggregate::plan::Call;
 use crate::operators::aggregate::result_columns::{self, Slots, aggregate_column};
@@ -132,7 +132,7 @@ impl Running {
             let known = self.totals.iter().filter_map(Totals::frames).all(|frames| frames.know(stretch.key));
             self.last[stretch.key as usize] = known.then_some(stretch.last);
         }
-        let parts = [result_columns::Part { table: &table, slots: Slots::Range(0, frames.len()) }];
+        let parts = [result_columns::TableSlice { table: &table, slots: Slots::Range(0, frames.len()) }];
         calls.plan.calls.iter().enumerate().map(|(index, call)| aggregate_column(&parts, index, call)).collect()
     }
 
@@ -181,7 +181,7 @@ impl Onward<'_> {
 }
 
 impl Slide for Onward<'_> {
-    fn over<T: Part>(
+    fn over<T: PartialAggregate>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,

@@ -19,9 +19,9 @@ use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use super::compared::{Change, Compared, Side};
+use super::frame_bounds::FrameBounds;
 use super::frames::Calls;
 use super::positional::{ntile, share};
-use super::reach::Reach;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress};
 use crate::operators::portion::Room;
@@ -33,7 +33,7 @@ use crate::operators::ttl::StateTtl;
 pub(super) struct Updating {
     output: SchemaRef,
     range: KeyRange,
-    reach: Reach,
+    reach: FrameBounds,
     update_before: bool,
     /// Those that aggregate values.
     calls: Calls,
@@ -99,7 +99,7 @@ impl Updating {
                 fields.push(Arc::clone(field));
             }
         }
-        let (calls, reach) = (Calls::new(&aggregates, input, &fields)?, Reach::of(spec.frame));
+        let (calls, reach) = (Calls::new(&aggregates, input, &fields)?, FrameBounds::of(spec.frame));
         Ok(Self { output, range, reach, update_before, calls, positional, sorted, changing, pending: None })
     }
 
@@ -217,9 +217,10 @@ impl Updating {
             }
             Positional::PercentRank | Positional::CumeDist => {
                 Arc::new(Float64Array::from_iter_values(framed.map(|(all, rank)| {
-                    let peers = Reach::PEERS.around(&self.sorted, (all[rank], rank), all.len(), |_, is_before| {
-                        all.partition_point(|entry| is_before(*entry))
-                    });
+                    let peers =
+                        FrameBounds::PEERS.around(&self.sorted, (all[rank], rank), all.len(), |_, is_before| {
+                            all.partition_point(|entry| is_before(*entry))
+                        });
                     share(function, &peers, all.len())
                 })))
             }
@@ -304,7 +305,7 @@ impl Operator for Updating {
         self.changing.restore(&mut self.sorted, &state)
     }
 
-    fn restored(&mut self, _horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, _horizon: Horizon) -> Result<()> {
         self.sorted.put_in_order();
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::sorted::list::Entry;
 use crate::operators::sorted::{EventTime, Input, RowPlan, Sorted, keep};
 use paths::Paths;
-use search::{Found, Limit, Scratch, Search};
+use search::{Limit, PatternMatches, Scratch, Search};
 use values::{Values, column};
 
 /// See the module's documentation.
@@ -120,7 +120,7 @@ impl Matches {
 
     /// Looks at some of the keys that are due, and emits what is found.
     fn fire(&mut self, limit: Limit, out: &mut dyn Collector) -> Result<Progress> {
-        let (mut found, mut gone) = (Found::new(&self.search), Vec::new());
+        let (mut found, mut gone) = (PatternMatches::new(&self.search), Vec::new());
         while let Some(&key) = self.due.front() {
             if found.is_full() {
                 break;
@@ -157,7 +157,7 @@ impl Matches {
         Ok(if self.due.is_empty() { Progress::Done } else { Progress::More })
     }
 
-    fn emit(&self, found: &Found, out: &mut dyn Collector) -> Result<()> {
+    fn emit(&self, found: &PatternMatches, out: &mut dyn Collector) -> Result<()> {
         if found.first_rows.is_empty() {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl Operator for Matches {
         self.sorted.restore(&state, |_, _, _, _| {})
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         let keys = self.sorted.put_in_order();
         self.begun.resize_with(self.sorted.lists.len(), Begun::default);
         if let Some(time) = self.time.as_mut().filter(|_| self.by_event_time) {

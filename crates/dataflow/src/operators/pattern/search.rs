@@ -12,7 +12,7 @@ use super::paths::{Next, Path, Paths, Rules};
 use super::values::{Condition, Taken};
 use crate::operators::portion::Room;
 use crate::operators::sorted::list::{Entry, List};
-use crate::operators::sorted::{EventTime, Place, Sorted};
+use crate::operators::sorted::{ColumnLocation, EventTime, Sorted};
 
 /// After so many rows others get their turn.
 const ROWS_MAX: usize = 1 << 18;
@@ -64,7 +64,7 @@ pub(super) struct Reached {
 
 /// Matches that were found.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct PatternMatches {
     /// All rows of all matches.
     pub(super) rows: Vec<u32>,
     /// The first row of each.
@@ -74,7 +74,7 @@ pub(super) struct Found {
     looked_at: usize,
 }
 
-impl Found {
+impl PatternMatches {
     pub(super) fn new(search: &Search) -> Self {
         let (rows, first_rows, taken) = (Vec::new(), Vec::new(), Taken::new(search.rules.len()));
         Self { rows, first_rows, taken, room: Room::default(), looked_at: 0 }
@@ -148,7 +148,7 @@ impl Search {
     pub(super) fn new(spec: &PatternSpec, kept: &Sorted) -> Result<Self> {
         let taker = |variable: &PatternVariable| {
             let value = match variable.column.map(|column| kept.plan.places[column]) {
-                Some(Place::Value(value)) if kept.plan.value_forms[value] == Form::Word => Some(value),
+                Some(ColumnLocation::Value(value)) if kept.plan.value_forms[value] == Form::Word => Some(value),
                 None => None,
                 Some(_) => return Err(Error::invalid("what a row of a pattern must be is no BOOLEAN beside its key")),
             };
@@ -172,7 +172,7 @@ impl Search {
         paths: &mut Paths,
         limit: Limit,
         scratch: &mut Scratch,
-        found: &mut Found,
+        found: &mut PatternMatches,
     ) -> Result<Reached> {
         let mut rows = Rows { kept, list: &kept.lists[key as usize], start: 0, lead: limit.lead };
         let time_of = |entry: Entry| time.map_or(0, |time| time.of(kept.rows.get(entry.row)));

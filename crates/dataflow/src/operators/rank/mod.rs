@@ -145,7 +145,7 @@ impl Operator for Rank {
         }
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         let keys = self.sorted.put_in_order();
         if self.changing.is_some() {
             return Ok(());

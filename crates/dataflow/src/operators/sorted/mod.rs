@@ -32,7 +32,7 @@ pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 use order::View;
-pub(crate) use plan::{Place, RowPlan};
+pub(crate) use plan::{ColumnLocation, RowPlan};
 pub(crate) use row_columns::Picked;
 
 /// Rows of a batch have numbers from here on, where rows that are kept have their slots.

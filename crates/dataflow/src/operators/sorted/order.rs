@@ -166,7 +166,7 @@ impl Order {
 
     /// Whether rows that have this word are equal.
     #[inline]
-    pub(crate) fn settles(&self, lead: u64) -> bool {
+    pub(crate) fn implies_equality(&self, lead: u64) -> bool {
         self.exact && lead != LEAST && lead != GREATEST
     }
 
@@ -178,7 +178,7 @@ impl Order {
         (b, b_view): (u64, impl FnOnce() -> View<'a>),
     ) -> Ordering {
         match a.cmp(&b) {
-            Ordering::Equal if !self.settles(a) => self.compare_columns(a_view(), b_view()),
+            Ordering::Equal if !self.implies_equality(a) => self.compare_columns(a_view(), b_view()),
             ordering => ordering,
         }
     }

@@ -11,7 +11,7 @@ use super::order::Order;
 
 /// Where a column of the input is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ColumnLocation {
     /// This column of the keys.
     Key(usize),
     /// This column of the values.
@@ -28,7 +28,7 @@ pub(crate) struct RowPlan {
     pub(crate) values: Vec<usize>,
     pub(crate) value_forms: Vec<Form>,
     /// By column of the input.
-    pub(crate) places: Vec<Place>,
+    pub(crate) places: Vec<ColumnLocation>,
     pub(crate) order: Order,
     /// The columns of state.
     pub(crate) fields: RowFields,
@@ -50,13 +50,13 @@ impl RowPlan {
         let key_form = |column: &usize| Form::of_key(input.field(*column).data_type());
         let value_forms = values.iter().map(form).collect::<Result<Vec<_>>>()?;
         let place = |column| match keys.iter().position(|key| *key == column) {
-            Some(key) => Place::Key(key),
-            None => Place::Value(values.binary_search(&column).unwrap_or_default()),
+            Some(key) => ColumnLocation::Key(key),
+            None => ColumnLocation::Value(values.binary_search(&column).unwrap_or_default()),
         };
-        let places: Vec<Place> = (0..width).map(place).collect();
+        let places: Vec<ColumnLocation> = (0..width).map(place).collect();
         let order = Order::new(order, |column| match places[column] {
-            Place::Key(_) => None,
-            Place::Value(value) => Some((value, value_forms[value])),
+            ColumnLocation::Key(_) => None,
+            ColumnLocation::Value(value) => Some((value, value_forms[value])),
         });
         Ok(Self {
             input: SchemaRef::clone(input),

@@ -9,7 +9,7 @@ use weir_state::rows::{PackedRow, PackedRows, RowTable};
 use weir_state::values::{Data, Form, Values};
 use weir_types::{Error, Result};
 
-use super::plan::Place;
+use super::plan::ColumnLocation;
 use super::{FRESH, Input, RowPlan};
 use crate::operators::aggregate::result_columns::collect;
 use crate::select::interleave;
@@ -84,7 +84,7 @@ impl<K: Kept> Picked<'_, K> {
     /// A column of the batch, unless state would give its values back otherwise: those are taken back as they were passed on.
     fn as_it_came(&self, column: usize) -> Option<&ArrayRef> {
         let data_type = self.plan.input.field(column).data_type();
-        let is_key = matches!(self.plan.places[column], Place::Key(_));
+        let is_key = matches!(self.plan.places[column], ColumnLocation::Key(_));
         let is_same = !(data_type.is_nested() || (is_key && data_type.is_floating()));
         self.input.columns.get(column).filter(|fresh| is_same && fresh.data_type() == data_type)
     }
@@ -102,8 +102,8 @@ impl<K: Kept> Picked<'_, K> {
             rows
         };
         match self.plan.places[column] {
-            Place::Key(key) => self.key_column(rows, key, data_type),
-            Place::Value(value) => self.value_column(found.get_or_init(find_all), value, data_type),
+            ColumnLocation::Key(key) => self.key_column(rows, key, data_type),
+            ColumnLocation::Value(value) => self.value_column(found.get_or_init(find_all), value, data_type),
         }
     }
 

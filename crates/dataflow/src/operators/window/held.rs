@@ -14,12 +14,12 @@ use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 
 /// Slices by the end of the first window that their rows count for, and by start.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct OpenSlices {
     slices: BTreeMap<(i64, i64), GroupTable>,
     bytes: usize,
 }
 
-impl Held {
+impl OpenSlices {
     /// The end of the first window that any of them counts for.
     pub(super) fn first_end(&self) -> Option<i64> {
         self.slices.first_key_value().map(|((end, _), _)| *end)

@@ -42,11 +42,11 @@ use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::plan::Plan;
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::Room;
 use groups::Groups;
-use held::Held;
+use held::OpenSlices;
 use plan::{WindowPlan, slice_field};
 use premerged::{Premerged, Slices};
 use start_end_columns::{Rows, window_column};
@@ -78,7 +78,7 @@ pub struct WindowAggregate {
     /// Many slices as one, where windows overlap.
     premerged: Premerged,
     /// Rows that count for some windows of their slices only.
-    held: Held,
+    held: OpenSlices,
     /// What a growing window has come to, which has fired and will again.
     grown: Option<GrownWindow>,
     /// Windows that have fired and are not emitted to the end.
@@ -158,7 +158,7 @@ impl WindowAggregate {
             batch_rows: batch_rows.max(1),
             emit_late_rows: spec.emit_late_rows,
             slices: BTreeMap::new(),
-            held: Held::default(),
+            held: OpenSlices::default(),
             grown: None,
             fired: VecDeque::new(),
             fired_until: Horizon::new(range),
@@ -295,7 +295,7 @@ impl WindowAggregate {
             let count = fired.slice.fill(&mut room, fired.slots(from, fired.rows()).iter());
             fired.emitted += count;
             let fired = &*fired;
-            parts.push(Part { table: &fired.slice, slots: fired.slots(from, fired.emitted) });
+            parts.push(TableSlice { table: &fired.slice, slots: fired.slots(from, fired.emitted) });
             windows.push(Rows { window: fired.window, count });
             if room.is_full() {
                 break;
@@ -363,7 +363,7 @@ impl Operator for WindowAggregate {
         self.restore_rows(&state)
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         // Rows would have said whether it is the clock that had come so far.
         if self.slices.is_empty() && !self.window.by_clock() {
             self.fired_until = horizon;

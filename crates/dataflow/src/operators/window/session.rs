@@ -37,7 +37,7 @@ use crate::clock::Clock;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Timing};
 use crate::operators::aggregate::plan::Plan;
-use crate::operators::aggregate::result_columns::{Part, Slots, aggregate_column, key_column};
+use crate::operators::aggregate::result_columns::{Slots, TableSlice, aggregate_column, key_column};
 use crate::operators::aggregate::table::{GroupTable, Input, Scratch};
 use crate::operators::portion::Room;
 
@@ -302,7 +302,7 @@ impl SessionAggregate {
     }
 
     fn emit(&self, fired: &[u32], out: &mut dyn Collector) -> Result<()> {
-        let parts = [Part { table: &self.table, slots: Slots::List(fired) }];
+        let parts = [TableSlice { table: &self.table, slots: Slots::List(fired) }];
         let mut columns: Vec<ArrayRef> = Vec::with_capacity(self.output.fields().len());
         for (key, &form) in self.plan.key_forms.iter().enumerate() {
             columns.push(key_column(&parts, key, form, self.output.field(key).data_type())?);
@@ -344,7 +344,7 @@ impl Operator for SessionAggregate {
         self.restore_rows(&state)
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         if !self.window.by_clock() {
             self.fired_until = horizon;
         }

@@ -87,9 +87,9 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::restore`].
-    pub fn restored(&mut self, horizon: Horizon, watermark: Watermark) -> Result<()> {
+    pub fn finish_restore(&mut self, horizon: Horizon, watermark: Watermark) -> Result<()> {
         if let Stage::Operator(operator) = &mut self.stage {
-            operator.restored(horizon).map_err(|error| named(&self.name, error))?;
+            operator.finish_restore(horizon).map_err(|error| named(&self.name, error))?;
         }
         self.watermark = watermark;
         self.account_state()

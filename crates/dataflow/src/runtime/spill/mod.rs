@@ -251,7 +251,7 @@ impl Operator for Spilling {
         Ok(())
     }
 
-    fn restored(&mut self, horizon: Horizon) -> Result<()> {
+    fn finish_restore(&mut self, horizon: Horizon) -> Result<()> {
         self.restored_from = Some(horizon);
         self.end_restore()
     }

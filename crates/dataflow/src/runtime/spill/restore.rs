@@ -111,7 +111,7 @@ impl Spilling {
     pub(super) fn end_restore(&mut self) -> Result<()> {
         self.incomplete = None;
         if let Some(horizon) = self.restored_from.take() {
-            self.operator.restored(horizon.clone())?;
+            self.operator.finish_restore(horizon.clone())?;
             self.horizon = self.operator.released().unwrap_or(horizon).going_on();
             self.count();
         }

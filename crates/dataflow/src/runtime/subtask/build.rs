@@ -270,7 +270,7 @@ impl<'a> Builder<'a> {
                     let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);
                     spilling.restore_lazily(stored, read_ahead).await.map_err(|error| named(&operator.name, error))?;
                     let mut node = node(Box::new(spilling));
-                    node.restored(horizon, watermark)?;
+                    node.finish_restore(horizon, watermark)?;
                     return Ok(node);
                 }
                 node(Box::new(spilling))
@@ -320,7 +320,7 @@ impl<'a> Builder<'a> {
         }
         let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));
         read.map_err(|error| named(&operator.name, error))?;
-        node.restored(horizon, watermark)?;
+        node.finish_restore(horizon, watermark)?;
         node.make_room().await?;
         info!(
             subtask = %self.plan.id, operator = operator.name, state_bytes = node.state_bytes(),

@@ -175,11 +175,11 @@ async fn run_job(judge: &Operator, splits: &Splits, way: &Way) -> BTreeMap<Strin
             let split = split % splits.len();
             read[split] += more;
             connectors.release(&table_of(joins, split), &format!("p-{split}"), read[split]);
-            local.settle().await;
+            local.run_until_idle().await;
         }
     }
     connectors.release_all();
-    local.settle().await;
+    local.run_until_idle().await;
     local.tell(Control::Finish).await;
     for (id, outcome) in local.join().await {
         assert_eq!(outcome.unwrap(), Outcome::Finished(Vec::new()), "{id}");

@@ -19,7 +19,7 @@ use crate::clock::Clock;
 use crate::element::{Batch, Watermark};
 use crate::operator::Progress;
 use crate::runtime::input_gate::{AlignedBarrier, GateEvent};
-use crate::runtime::source_reader::Found;
+use crate::runtime::source_reader::ReaderEvent;
 
 /// The clock is looked at again after this long, in case that it was set.
 const TIMER_MS_MAX: i64 = 60_000;
@@ -30,7 +30,7 @@ enum Wake {
     SnapshotEnded,
     Room,
     Gate(GateEvent),
-    Found(Found),
+    ReaderEvent(ReaderEvent),
     Timer,
 }
 
@@ -90,7 +90,7 @@ impl Subtask {
                     self.count_wait(stepped_at, scheduled_at);
                 }
                 Wake::Gate(event) => self.on_gate(event),
-                Wake::Found(found) => {
+                Wake::ReaderEvent(found) => {
                     if let Input::Source(reader) = &mut self.input {
                         let started = Instant::now();
                         reader.on_found(found, started, &mut self.work)?;
@@ -122,7 +122,7 @@ impl Subtask {
         let input = async {
             match &mut self.input {
                 Input::Gate(gate) => gate.next().await.map(Wake::Gate),
-                Input::Source(reader) => reader.next().await.map(Wake::Found),
+                Input::Source(reader) => reader.next().await.map(Wake::ReaderEvent),
             }
         };
         let chain = async { if room { Err(self.chain.broken().await) } else { self.chain.room().await } };

@@ -178,7 +178,7 @@ impl Snapshots {
         let draft = Draft::new(self.files.clone(), barrier, copies, Arc::clone(&self.roots), writer);
         let incremental = self.incremental && barrier.kind == SnapshotKind::Checkpoint;
         let base = incremental.then(|| self.lineage.base());
-        let part = Part {
+        let part = SnapshotPart {
             subtask: self.subtask.clone(),
             barrier: barrier.clone(),
             timings,
@@ -251,7 +251,7 @@ fn declined(subtask: &SubtaskId, barrier: &Barrier, error: Error) -> SubtaskEven
 }
 
 /// One subtask's part of one snapshot.
-struct Part {
+struct SnapshotPart {
     subtask: SubtaskId,
     barrier: Barrier,
     timings: SnapshotTimings,
@@ -260,7 +260,7 @@ struct Part {
     damage: SpillDamage,
 }
 
-impl Part {
+impl SnapshotPart {
     /// What to report; and the runs that an incremental checkpoint consists of.
     async fn finish(
         mut self,
@@ -384,12 +384,12 @@ struct Draft {
     roots: Arc<[String]>,
     /// Held until nothing is written or deleted any more.
     writer: Arc<Writer>,
-    written: Arc<Mutex<Written>>,
+    written: Arc<Mutex<DraftFiles>>,
 }
 
 /// What has become of a draft's files. Whoever finds them here when the draft is given up, deletes them.
 #[derive(Default)]
-struct Written {
+struct DraftFiles {
     given_up: bool,
     files: Vec<StateFile>,
 }
@@ -459,7 +459,7 @@ impl Drop for Draft {
     }
 }
 
-fn lock(written: &Mutex<Written>) -> MutexGuard<'_, Written> {
+fn lock(written: &Mutex<DraftFiles>) -> MutexGuard<'_, DraftFiles> {
     written.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -482,5 +482,4 @@ pub(super) fn micros(duration: Duration) -> u64 {
 }
 
 #[cfg(test)]
-#[path = "snapshot_tests.rs"]
 mod tests;

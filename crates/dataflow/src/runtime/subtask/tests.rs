@@ -80,7 +80,7 @@ fn positions(acks: &[SubtaskSnapshot]) -> Vec<SplitPosition> {
 
 async fn trigger(job: &mut LocalJob, barrier: Barrier) -> Vec<SubtaskSnapshot> {
     job.tell(Control::Trigger(barrier)).await;
-    acked(job.settle().await)
+    acked(job.run_until_idle().await)
 }
 
 async fn completed(job: &LocalJob, barrier: u64) {
@@ -107,7 +107,7 @@ fn a_bounded_job_ends_only_when_all_of_its_sources_are_drained() {
         let connectors = connectors(true, 3);
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         connectors.release("in", "p-0", u64::MAX);
-        let events = job.settle().await;
+        let events = job.run_until_idle().await;
         assert!(matches!(events.iter().collect::<Vec<_>>()[..], [SubtaskEvent::Drained(id)] if id.index.0 == 0));
         let acks = trigger(&mut job, barrier(1)).await;
         assert_eq!(acks.len(), 4, "a drained subtask still takes part in snapshots");
@@ -115,7 +115,7 @@ fn a_bounded_job_ends_only_when_all_of_its_sources_are_drained() {
         assert_eq!((positions[0].offset, positions[0].finished), (ROWS as u64, true));
         assert_eq!((positions[1].offset, positions[1].finished), (0, false));
         connectors.release_all();
-        assert!(matches!(job.settle().await.pop_front(), Some(SubtaskEvent::Drained(id)) if id.index.0 == 1));
+        assert!(matches!(job.run_until_idle().await.pop_front(), Some(SubtaskEvent::Drained(id)) if id.index.0 == 1));
         assert_eq!(written(&connectors), all_rows(), "results do not wait for the end");
         assert!(job.ended().is_empty());
         assert_eq!(trigger(&mut job, barrier(2)).await.len(), 4);
@@ -132,12 +132,12 @@ async fn interrupt_at(before: (u64, u64), behind: u64, cut: usize, parallelism: 
     let mut first = start(&connectors, &job(parallelism.0, 1, splits())).await;
     connectors.release("in", "p-0", before.0);
     connectors.release("in", "p-1", before.1);
-    first.settle().await;
+    first.run_until_idle().await;
     let acks = trigger(&mut first, barrier(1)).await;
     assert_eq!(acks.len() as u32, 2 * parallelism.0);
     connectors.release("in", "p-0", before.0 + behind);
     connectors.release("in", "p-1", before.1 + behind);
-    first.settle().await;
+    first.run_until_idle().await;
     first.tell(Control::Cancel).await;
     assert_eq!(outcomes(first).await, only("Cancelled"));
     connectors.roll_back(BarrierId(1));
@@ -146,7 +146,7 @@ async fn interrupt_at(before: (u64, u64), behind: u64, cut: usize, parallelism: 
     assert_eq!((positions[0].offset, positions[1].offset), before);
     let mut second = start(&connectors, &job(parallelism.1, 2, positions)).await;
     connectors.release_all();
-    second.settle().await;
+    second.run_until_idle().await;
     second.tell(Control::Finish).await;
     assert_eq!(outcomes(second).await, only("Finished([])"));
     assert_eq!(written(&connectors), all_rows(), "barrier after {before:?}, {behind} rows behind it, cut {cut}");
@@ -169,7 +169,7 @@ fn rows_of_a_key_stay_in_order_and_with_one_subtask() {
         let connectors = connectors(true, 4);
         let mut job = start(&connectors, &job(3, 1, splits())).await;
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         let mut owners: BTreeMap<i64, BTreeSet<u32>> = BTreeMap::new();
         let mut last: BTreeMap<(i64, i64), i64> = BTreeMap::new();
         for written in connectors.written() {
@@ -192,7 +192,7 @@ fn all_subtasks_of_an_operator_hold_the_same_watermark_at_a_barrier() {
         for position in 1..=5 {
             connectors.release("in", "p-0", position);
             connectors.release("in", "p-1", position + 3);
-            job.settle().await;
+            job.run_until_idle().await;
             let acks = trigger(&mut job, barrier(position)).await;
             let sinks = acks.iter().flat_map(|ack| &ack.operators).filter(|operator| operator.uid == "sink-out");
             let watermarks: BTreeSet<i64> = sinks.map(|operator| operator.watermark_ms).collect();
@@ -209,11 +209,11 @@ fn a_snapshot_that_fails_is_declined_and_the_job_goes_on() {
         let connectors = connectors(true, 1);
         let mut job = start(&connectors, &job(1, 1, splits())).await;
         connectors.release("in", "p-0", 3);
-        job.settle().await;
+        job.run_until_idle().await;
         let failure = Error::new(Code::ResourceExhausted, "disk full");
         connectors.fail_prepares(Some(failure.clone()));
         job.tell(Control::Trigger(barrier(1))).await;
-        let events = job.settle().await;
+        let events = job.run_until_idle().await;
         let declined: Vec<_> = events
             .iter()
             .filter_map(|event| match event {
@@ -226,7 +226,7 @@ fn a_snapshot_that_fails_is_declined_and_the_job_goes_on() {
         connectors.fail_prepares(None);
         assert_eq!(trigger(&mut job, barrier(2)).await.len(), 2);
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         job.tell(Control::Finish).await;
         assert_eq!(outcomes(job).await, only("Finished([])"));
         assert_eq!(written(&connectors), all_rows());
@@ -240,13 +240,13 @@ fn an_aborted_snapshot_unblocks_its_alignment() {
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         let first = job.subtasks().into_iter().find(|id| id.chain.0 == 0 && id.index.0 == 0).unwrap();
         job.tell_one(&first, Control::Trigger(barrier(1))).await;
-        assert_eq!(acked(job.settle().await).len(), 1, "only one source has the barrier");
+        assert_eq!(acked(job.run_until_idle().await).len(), 1, "only one source has the barrier");
         connectors.release("in", "p-0", 4);
         connectors.release("in", "p-1", 4);
-        job.settle().await;
+        job.run_until_idle().await;
         assert!(written(&connectors).iter().all(|(_, serial)| *serial >= 100), "rows behind the barrier wait");
         failed(&job, 1).await;
-        let declined = job.settle().await;
+        let declined = job.run_until_idle().await;
         assert_eq!(declined.len(), 2, "both sinks say that they take no part: {declined:?}");
         assert_eq!(written(&connectors).len(), 8);
         assert_eq!(trigger(&mut job, barrier(2)).await.len(), 4);
@@ -262,15 +262,15 @@ fn a_suspended_job_reads_no_further_and_fires_nothing() {
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         connectors.release("in", "p-0", 6);
         connectors.release("in", "p-1", 6);
-        job.settle().await;
+        job.run_until_idle().await;
         let acks = trigger(&mut job, stop_barrier(1, StopMode::Suspend)).await;
         assert_eq!(positions(&acks).iter().map(|p| p.offset).collect::<Vec<_>>(), [6, 6]);
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         assert_eq!(written(&connectors).len(), 12);
         assert!(job.ended().is_empty(), "the savepoint may still fail");
         completed(&job, 1).await;
-        job.settle().await;
+        job.run_until_idle().await;
         let sink = job.subtasks().into_iter().find(|id| id.chain.0 == 1).unwrap();
         let watermark = job.metrics(&sink).unwrap().progress(sink.clone()).watermark_ms;
         assert_eq!(watermark, 5 - 10, "the maximum watermark would have fired open windows");
@@ -285,11 +285,11 @@ fn a_suspended_job_reads_on_if_its_savepoint_fails() {
         let connectors = connectors(true, 1);
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         connectors.release("in", "p-0", 6);
-        job.settle().await;
+        job.run_until_idle().await;
         trigger(&mut job, stop_barrier(1, StopMode::Suspend)).await;
         connectors.release_all();
         failed(&job, 1).await;
-        job.settle().await;
+        job.run_until_idle().await;
         assert_eq!(written(&connectors), all_rows());
         job.tell(Control::Finish).await;
         assert_eq!(outcomes(job).await, only("Finished([])"));
@@ -302,7 +302,7 @@ fn a_drained_job_has_the_maximum_watermark_in_its_savepoint() {
         let connectors = connectors(false, 1);
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         connectors.release("in", "p-0", 3);
-        job.settle().await;
+        job.run_until_idle().await;
         let acks = trigger(&mut job, stop_barrier(1, StopMode::Drain)).await;
         let sinks = acks.iter().flat_map(|ack| &ack.operators).filter(|operator| operator.uid == "sink-out");
         assert!(sinks.map(|operator| operator.watermark_ms).eq([i64::MAX, i64::MAX]));
@@ -334,11 +334,11 @@ fn a_later_barrier_says_that_a_stop_has_failed_whose_outcome_was_not_heard() {
         let connectors = connectors(true, 1);
         let mut job = start(&connectors, &job(2, 1, splits())).await;
         connectors.release("in", "p-0", 6);
-        job.settle().await;
+        job.run_until_idle().await;
         trigger(&mut job, stop_barrier(1, StopMode::Suspend)).await;
         connectors.release_all();
         assert_eq!(trigger(&mut job, barrier(2)).await.len(), 4);
-        job.settle().await;
+        job.run_until_idle().await;
         assert_eq!(written(&connectors), all_rows());
         job.tell(Control::Finish).await;
         assert_eq!(outcomes(job).await, only("Finished([])"));
@@ -367,13 +367,13 @@ fn back_pressure_reaches_the_source() {
         connectors.release_all();
         let deployment = job(1, 1, vec![at_start("p-0")]);
         let mut job = LocalJob::start(&deployment, &connectors, 100_000).await.unwrap();
-        job.settle().await;
+        job.run_until_idle().await;
         let source = job.subtasks().into_iter().find(|id| id.chain.0 == 0).unwrap();
         let read = || job.metrics(&source).unwrap().progress(source.clone()).rows_in;
         assert_eq!(read(), 10_000, "two batches of 80 kB fill a channel of 100 kB");
         assert_eq!(written(&connectors).len(), 0);
         connectors.block_sinks(false);
-        job.settle().await;
+        job.run_until_idle().await;
         assert_eq!(written(&connectors).len(), 50_000);
         connectors.block_sinks(true);
         job.tell(Control::Cancel).await;
@@ -388,10 +388,10 @@ fn a_blocked_subtask_is_cancelled_at_once() {
         connectors.block_sinks(true);
         connectors.release_all();
         let mut job = LocalJob::start(&job(2, 1, splits()), &connectors, 1).await.unwrap();
-        job.settle().await;
+        job.run_until_idle().await;
         assert!(job.ended().is_empty());
         job.tell(Control::Cancel).await;
-        job.settle().await;
+        job.run_until_idle().await;
         assert_eq!(job.ended().len(), 4);
     });
 }
@@ -403,7 +403,7 @@ fn a_failure_names_its_operator_and_breaks_the_channels_around_it() {
         let mut job = start(&connectors, &job(1, 1, splits())).await;
         connectors.fail_writes(Some(Error::new(Code::Io, "could not write")));
         connectors.release("in", "p-0", 2);
-        job.settle().await;
+        job.run_until_idle().await;
         connectors.release("in", "p-0", 4);
         let outcomes = job.join().await;
         let errors: Vec<_> = outcomes.into_values().map(|outcome| outcome.unwrap_err()).collect();
@@ -424,7 +424,7 @@ fn chained_operators_run_in_one_subtask() {
         let connectors = connectors(true, 2);
         let mut job = start(&connectors, &deployment(graph, 1, &[("in", splits())])).await;
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         let acks = trigger(&mut job, barrier(1)).await;
         let uids: Vec<_> = acks[0].operators.iter().map(|operator| operator.uid.as_str()).collect();
         assert_eq!((acks.len(), uids), (2, vec!["source-in", "sink-out", "sink-copy"]));

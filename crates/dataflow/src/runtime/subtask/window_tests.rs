@@ -163,7 +163,7 @@ async fn interrupted(connectors: &TestConnectors, directory: &tempfile::TempDir)
     let mut first = LocalJob::start(&job(1, 1, splits()), connectors, 1 << 20).await.unwrap();
     connectors.release("in", "p-0", 9);
     connectors.release("in", "p-1", 9);
-    first.settle().await;
+    first.run_until_idle().await;
     let barrier = barrier_into(directory, StopMode::Continue);
     let acks = acks(&mut first, barrier.clone(), 2).await;
     first.tell(Control::Cancel).await;
@@ -178,12 +178,12 @@ async fn interrupt_at(before: (u64, u64), behind: u64, parallelism: (u32, u32)) 
     let mut first = LocalJob::start(&job(parallelism.0, 1, splits()), &connectors, 1 << 20).await.unwrap();
     connectors.release("in", "p-0", before.0);
     connectors.release("in", "p-1", before.1);
-    first.settle().await;
+    first.run_until_idle().await;
     let barrier = barrier_into(&directory, StopMode::Continue);
     let acks = acks(&mut first, barrier.clone(), 2 * parallelism.0 as usize).await;
     connectors.release("in", "p-0", before.0 + behind);
     connectors.release("in", "p-1", before.1 + behind);
-    first.settle().await;
+    first.run_until_idle().await;
     first.tell(Control::Cancel).await;
     assert!(first.join().await.into_values().all(|outcome| outcome == Ok(Outcome::Cancelled)));
     connectors.roll_back(BarrierId(1));
@@ -191,7 +191,7 @@ async fn interrupt_at(before: (u64, u64), behind: u64, parallelism: (u32, u32)) 
     let deployment = restored(&acks, &barrier.directory, parallelism.1);
     let mut second = LocalJob::start(&deployment, &connectors, 1 << 20).await.unwrap();
     connectors.release_all();
-    second.settle().await;
+    second.run_until_idle().await;
     finished(second).await;
     let late = late(&connectors);
     assert_eq!(counts(&connectors), expected(&late), "barrier after {before:?}, parallelism {parallelism:?}");
@@ -217,10 +217,10 @@ fn late_rows_go_to_the_side_output_and_are_counted() {
         let directory = tempfile::tempdir().unwrap();
         connectors.release("in", "p-0", 14);
         connectors.release("in", "p-1", 14);
-        job.settle().await;
+        job.run_until_idle().await;
         acks(&mut job, barrier_into(&directory, StopMode::Continue), 4).await;
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         let late = late(&connectors);
         let times: BTreeSet<i64> = late.iter().map(|(_, ts)| *ts).collect();
         assert!(times.contains(&31), "14 * 4 - 25 = 31 lies in a window that ended before 52 - 3: {times:?}");
@@ -240,7 +240,7 @@ fn a_suspended_job_keeps_its_open_windows_for_the_next() {
         let mut first = LocalJob::start(&job(2, 1, splits()), &connectors, 1 << 20).await.unwrap();
         connectors.release("in", "p-0", 9);
         connectors.release("in", "p-1", 9);
-        first.settle().await;
+        first.run_until_idle().await;
         let barrier = barrier_into(&directory, StopMode::Suspend);
         let acks = acks(&mut first, barrier.clone(), 4).await;
         first.tell(Control::Outcome { barrier: BarrierId(1), failure: None }).await;
@@ -253,7 +253,7 @@ fn a_suspended_job_keeps_its_open_windows_for_the_next() {
 
         let mut second = LocalJob::start(&restored(&acks, &barrier.directory, 1), &connectors, 1 << 20).await.unwrap();
         connectors.release_all();
-        second.settle().await;
+        second.run_until_idle().await;
         finished(second).await;
         assert_eq!(counts(&connectors), expected(&late(&connectors)));
     });
@@ -344,7 +344,7 @@ fn a_snapshot_soon_after_a_restore_does_not_open_fired_windows_again() {
         };
         let mut first = LocalJob::start(&job(1, 1, vec![at_start("p-0")]), &connectors, 1 << 20).await.unwrap();
         connectors.release("in", "p-0", 16);
-        first.settle().await;
+        first.run_until_idle().await;
         let barrier = barrier_into(&directories[0], StopMode::Continue);
         let before = acks(&mut first, barrier.clone(), 2).await;
         assert_eq!(watermark(&before), Some(60 - DELAY_MS), "row 15 has the time 15 * 4 - 0");
@@ -356,7 +356,7 @@ fn a_snapshot_soon_after_a_restore_does_not_open_fired_windows_again() {
         let SplitAssignment { uid, index, .. } = second.splits[0].clone();
         second.splits.push(SplitAssignment { uid, index, position: at_start("p-1") });
         let mut second = LocalJob::start(&second, &connectors, 1 << 20).await.unwrap();
-        second.settle().await;
+        second.run_until_idle().await;
         let barrier = barrier_into(&directories[1], StopMode::Continue);
         let soon = acks(&mut second, barrier.clone(), 2).await;
         assert_eq!(watermark(&soon), watermark(&before), "nothing moved it, and it does not fall");
@@ -365,7 +365,7 @@ fn a_snapshot_soon_after_a_restore_does_not_open_fired_windows_again() {
 
         let mut third = LocalJob::start(&restored(&soon, &barrier.directory, 1), &connectors, 1 << 20).await.unwrap();
         connectors.release_all();
-        third.settle().await;
+        third.run_until_idle().await;
         finished(third).await;
         assert_eq!(counts(&connectors), expected(&late(&connectors)));
     });
@@ -378,7 +378,7 @@ fn a_drained_job_fires_every_window_before_its_savepoint() {
         let directory = tempfile::tempdir().unwrap();
         let mut job = LocalJob::start(&job(2, 1, splits()), &connectors, 1 << 20).await.unwrap();
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         let acks = acks(&mut job, barrier_into(&directory, StopMode::Drain), 4).await;
         assert_eq!(counts(&connectors), expected(&late(&connectors)));
         assert!(
@@ -397,7 +397,7 @@ fn a_snapshot_that_cannot_be_written_is_declined_and_the_job_goes_on() {
         let mut job = LocalJob::start(&job(1, 1, splits()), &connectors, 1 << 20).await.unwrap();
         connectors.release("in", "p-0", 10);
         connectors.release("in", "p-1", 10);
-        job.settle().await;
+        job.run_until_idle().await;
         let file = tempfile::NamedTempFile::new().unwrap();
         let directory = file.path().join("chk-1").to_str().unwrap().to_owned();
         job.tell(Control::Trigger(Barrier { directory, ..stop_barrier(1, StopMode::Continue) })).await;
@@ -409,7 +409,7 @@ fn a_snapshot_that_cannot_be_written_is_declined_and_the_job_goes_on() {
         };
         assert_eq!((declined.subtask.chain.0, declined.barrier), (1, BarrierId(1)));
         connectors.release_all();
-        job.settle().await;
+        job.run_until_idle().await;
         finished(job).await;
         assert_eq!(counts(&connectors), expected(&late(&connectors)));
     });

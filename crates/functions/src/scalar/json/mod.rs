@@ -17,7 +17,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-use self::path::{Found, Path};
+use self::path::{Path, PathResult};
 use self::value::{Json, Kind, write_scalar};
 use super::lists::{Argument, element_field};
 use super::temporal::{column, constant_text, function};
@@ -151,15 +151,15 @@ fn outcomes<'t>(
         let value = |raw| if Kind::of(raw) == Kind::Null { Outcome::Empty } else { Outcome::Value(raw) };
         let made;
         let outcome = match path.find(text) {
-            Found::One(raw) => value(raw),
-            Found::Made(raw) => {
+            PathResult::One(raw) => value(raw),
+            PathResult::Made(raw) => {
                 made = raw;
                 value(&made)
             }
-            Found::Many(parts) => Outcome::Values(parts),
+            PathResult::Many(parts) => Outcome::Values(parts),
             // A lax path forgives what is missing, and a text that is no JSON.
-            Found::Error(_) if path.lax => Outcome::Empty,
-            Found::Error(reason) => Outcome::Error(reason),
+            PathResult::Error(_) if path.lax => Outcome::Empty,
+            PathResult::Error(reason) => Outcome::Error(reason),
         };
         each(row, Some((path.lax, outcome)))?;
     }

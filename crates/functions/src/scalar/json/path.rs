@@ -51,7 +51,7 @@ impl Step {
 
 /// What a path finds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found<'a> {
+pub(super) enum PathResult<'a> {
     /// Nothing: the text is no JSON, or a part of a strict path is missing.
     Error(&'static str),
     /// One value.
@@ -99,13 +99,15 @@ impl Path {
     }
 
     /// What the path finds in a text.
-    pub(super) fn find<'a>(&self, text: &'a str) -> Found<'a> {
-        let Ok(document) = serde_json::from_str::<&RawValue>(text) else { return Found::Error("the text is no JSON") };
+    pub(super) fn find<'a>(&self, text: &'a str) -> PathResult<'a> {
+        let Ok(document) = serde_json::from_str::<&RawValue>(text) else {
+            return PathResult::Error("the text is no JSON");
+        };
         self.find_from(document.get(), document.get())
     }
 
     /// What it finds from a part of a document on.
-    fn find_from<'a>(&self, start: &'a str, document: &'a str) -> Found<'a> {
+    fn find_from<'a>(&self, start: &'a str, document: &'a str) -> PathResult<'a> {
         let mut found = vec![start];
         let (mut definite, mut descended) = (true, false);
         for step in &self.steps {
@@ -114,7 +116,7 @@ impl Path {
                 match (step, Kind::of(value)) {
                     (Step::Descend, _) => descend(value, DEPTH_MAX, &mut next),
                     (Step::Filter(_), Kind::Scalar | Kind::Null) if definite => {
-                        return Found::Error("a filter is about a list or an object");
+                        return PathResult::Error("a filter is about a list or an object");
                     }
                     // Behind `..` the elements come by themselves.
                     (Step::Filter(filter), Kind::List) if !descended => {
@@ -129,13 +131,13 @@ impl Path {
             definite &= step.is_definite();
             // Below a step that may lead to several values, those without the member are passed over.
             if definite && next.is_empty() {
-                return Found::Error("the path leads nowhere");
+                return PathResult::Error("the path leads nowhere");
             }
             (found, descended) = (next, *step == Step::Descend);
         }
         match (&self.ending, found.as_slice()) {
-            (None, [only]) if definite => Found::One(only),
-            (None, _) => Found::Many(found),
+            (None, [only]) if definite => PathResult::One(only),
+            (None, _) => PathResult::Many(found),
             (Some(ending), [only]) if definite => ending.of_one(only),
             (Some(ending), _) => ending.of_many(&found, self.steps.contains(&Step::Descend)),
         }
@@ -372,42 +374,42 @@ mod tests {
     const TEXT: &str =
         r#"{"a": {"b": [1, {"c": "x"}, {"c": "y"}, {}]}, "a b": 2, "a.b": [0.5], "c": "z", "d": 1, "d": 2}"#;
 
-    fn find(path: &str) -> Found<'static> {
+    fn find(path: &str) -> PathResult<'static> {
         Path::parse(path).unwrap().find(TEXT)
     }
 
     #[test]
     fn paths_lead_to_parts_of_the_text() {
-        assert_eq!(find("$.a.b[1].c"), Found::One("\"x\""));
-        assert_eq!(find("$.a.b[-1]"), Found::One("{}"));
-        assert_eq!(find("$['a b']"), Found::One("2"));
-        assert_eq!(find("$.[\"a.b\"][0]"), Found::One("0.5"));
-        assert_eq!(find("strict $.d"), Found::One("2"));
-        assert_eq!(find("lax $.a.b[*].c"), Found::Many(vec!["\"x\"", "\"y\""]));
-        assert_eq!(find("$.a.b[0, 3, 9]"), Found::Many(vec!["1", "{}"]));
-        assert_eq!(find("$.a.b[-1, 0]"), Found::Many(vec!["{}", "1"]));
-        assert_eq!(find("$.a.b[:1]"), Found::Many(vec!["1"]));
-        assert_eq!(find("$.a.b[-2:].c"), Found::Many(vec!["\"y\""]));
-        assert_eq!(find("$.a.b[3:1]"), Found::Many(vec![]));
-        assert_eq!(find("a.b[0]"), Found::One("1"));
-        assert_eq!(find("$..c"), Found::Many(vec!["\"z\"", "\"x\"", "\"y\""]));
+        assert_eq!(find("$.a.b[1].c"), PathResult::One("\"x\""));
+        assert_eq!(find("$.a.b[-1]"), PathResult::One("{}"));
+        assert_eq!(find("$['a b']"), PathResult::One("2"));
+        assert_eq!(find("$.[\"a.b\"][0]"), PathResult::One("0.5"));
+        assert_eq!(find("strict $.d"), PathResult::One("2"));
+        assert_eq!(find("lax $.a.b[*].c"), PathResult::Many(vec!["\"x\"", "\"y\""]));
+        assert_eq!(find("$.a.b[0, 3, 9]"), PathResult::Many(vec!["1", "{}"]));
+        assert_eq!(find("$.a.b[-1, 0]"), PathResult::Many(vec!["{}", "1"]));
+        assert_eq!(find("$.a.b[:1]"), PathResult::Many(vec!["1"]));
+        assert_eq!(find("$.a.b[-2:].c"), PathResult::Many(vec!["\"y\""]));
+        assert_eq!(find("$.a.b[3:1]"), PathResult::Many(vec![]));
+        assert_eq!(find("a.b[0]"), PathResult::One("1"));
+        assert_eq!(find("$..c"), PathResult::Many(vec!["\"z\"", "\"x\"", "\"y\""]));
         assert_eq!(
             find("$.*"),
-            Found::Many(vec![r#"{"b": [1, {"c": "x"}, {"c": "y"}, {}]}"#, "2", "[0.5]", "\"z\"", "1", "2"])
+            PathResult::Many(vec![r#"{"b": [1, {"c": "x"}, {"c": "y"}, {}]}"#, "2", "[0.5]", "\"z\"", "1", "2"])
         );
-        assert_eq!(find("$.a.b[9]"), Found::Error("the path leads nowhere"));
-        assert_eq!(find("$.c.b"), Found::Error("the path leads nowhere"));
-        assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), Found::Error("the text is no JSON"));
+        assert_eq!(find("$.a.b[9]"), PathResult::Error("the path leads nowhere"));
+        assert_eq!(find("$.c.b"), PathResult::Error("the path leads nowhere"));
+        assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), PathResult::Error("the text is no JSON"));
     }
 
     /// Flink takes these paths and lacks the library to follow them.
     #[test]
     fn filters_ask_for_members_and_for_elements_of_lists() {
-        assert_eq!(find("$.a.b[?(@.c)].c"), Found::Many(vec!["\"x\"", "\"y\""]));
-        assert_eq!(find("$.a.b[?(!@.c)]"), Found::Many(vec!["1", "{}"]));
-        assert_eq!(find("$.a.b[?(@.c in ['y', 1])].c"), Found::Many(vec!["\"y\""]));
-        assert_eq!(find("$.a.b[?(@.c && @.c nin ['y'])].c"), Found::Many(vec!["\"x\""]));
-        assert_eq!(find("$[?(@['a.b'] contains 0.5)].c"), Found::Many(vec!["\"z\""]));
+        assert_eq!(find("$.a.b[?(@.c)].c"), PathResult::Many(vec!["\"x\"", "\"y\""]));
+        assert_eq!(find("$.a.b[?(!@.c)]"), PathResult::Many(vec!["1", "{}"]));
+        assert_eq!(find("$.a.b[?(@.c in ['y', 1])].c"), PathResult::Many(vec!["\"y\""]));
+        assert_eq!(find("$.a.b[?(@.c && @.c nin ['y'])].c"), PathResult::Many(vec!["\"x\""]));
+        assert_eq!(find("$[?(@['a.b'] contains 0.5)].c"), PathResult::Many(vec!["\"z\""]));
     }
 
     #[test]

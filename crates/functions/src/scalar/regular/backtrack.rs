@@ -186,12 +186,12 @@ impl Program {
     }
 
     /// The first match from a place on.
-    pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<Found>, GaveUp> {
+    pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<RegexMatch>, GaveUp> {
         let mut search = Search { program: self, text, slots: vec![None; self.slots], open: Vec::new(), steps: 0 };
         for start in (from..=text.len()).filter(|start| text.is_char_boundary(*start)) {
             if let Some(end) = search.run(0, start, None)? {
                 let group = self.groups.get(group).and_then(|(_, slot)| search.range(*slot));
-                return Ok(Some(Found { whole: start..end, group }));
+                return Ok(Some(RegexMatch { whole: start..end, group }));
             }
         }
         Ok(None)
@@ -199,7 +199,7 @@ impl Program {
 }
 
 /// Where a match is, and the group that was asked for, if that took part.
-pub(super) struct Found {
+pub(super) struct RegexMatch {
     pub(super) whole: Range<usize>,
     pub(super) group: Option<Range<usize>>,
 }

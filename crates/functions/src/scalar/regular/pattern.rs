@@ -10,7 +10,7 @@ use datafusion::common::{Result, exec_err};
 use regex::Regex;
 use regex_syntax::ast::ErrorKind;
 
-use super::backtrack::{Found, GaveUp, MARK, Program};
+use super::backtrack::{GaveUp, MARK, Program, RegexMatch};
 use super::java::{Refused, translate};
 use super::keyed::Keyed;
 use crate::definition::Text;
@@ -50,13 +50,13 @@ impl Pattern {
     }
 
     /// The first match from a place on; the group 0 is the match itself.
-    pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<Found>, GaveUp> {
+    pub(super) fn find_at(&self, text: &str, from: usize, group: usize) -> Result<Option<RegexMatch>, GaveUp> {
         Ok(match self {
             // The whole match needs no groups, which is much faster.
             Self::Linear(regex, _) if group == 0 => {
-                regex.find_at(text, from).map(|found| Found { whole: found.range(), group: Some(found.range()) })
+                regex.find_at(text, from).map(|found| RegexMatch { whole: found.range(), group: Some(found.range()) })
             }
-            Self::Linear(regex, _) => regex.captures_at(text, from).map(|found| Found {
+            Self::Linear(regex, _) => regex.captures_at(text, from).map(|found| RegexMatch {
                 whole: found.get_match().range(),
                 group: found.get(group).map(|group| group.range()),
             }),
@@ -83,7 +83,7 @@ impl Pattern {
     }
 
     /// Visits all matches in a text with one of their groups, as Java finds them: an empty one may follow another directly.
-    pub(super) fn each(&self, text: &str, group: usize, mut visit: impl FnMut(Found)) -> Result<(), GaveUp> {
+    pub(super) fn each(&self, text: &str, group: usize, mut visit: impl FnMut(RegexMatch)) -> Result<(), GaveUp> {
         let mut next = Some(0);
         while let Some(from) = next
             && let Some(found) = self.find_at(text, from, group)?

@@ -201,14 +201,14 @@ impl Leader {
                 if !restored.is_empty() {
                     world.seen("a restore commits the transactions of its snapshot");
                 }
-                let settle = settle(world, member, &record, rollback);
+                let settle = resolve_output(world, member, &record, rollback);
                 self.work(world, vec![call(member, Call::CommitRestored(restored)), settle], move |settled| {
                     let prepared = settled.map(|()| prepared);
                     Event::RolledBack { job, attempt, placements, prepared }
                 });
             }
             Effect::SettleOutput(record, settlement) => {
-                let settle = settle(world, member, &record, settlement.clone());
+                let settle = resolve_output(world, member, &record, settlement.clone());
                 let job = record.id;
                 self.work(world, vec![settle], move |settled| Event::OutputSettled { job, settlement, settled });
             }
@@ -460,7 +460,7 @@ pub(super) fn step_of(effect: &Effect) -> Option<&'static str> {
 }
 
 /// The step that carries out a settlement.
-fn settle(world: &World, member: u64, record: &JobRecord, settlement: Settlement) -> Step {
+fn resolve_output(world: &World, member: u64, record: &JobRecord, settlement: Settlement) -> Step {
     let transactions = match world.planted {
         Planted::CommitByListing => Vec::new(),
         _ => record.output.unconfirmed.clone(),

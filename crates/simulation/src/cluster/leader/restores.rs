@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use weir_coordination::leader::{Event, RestoreId};
 use weir_coordination::metadata::{Command, NewJob, Taken};
-use weir_coordination::restore::{Asked, Held, Into, Restoring, Wanted, plan};
+use weir_coordination::restore::{Asked, Into, Restoring, SnapshotContents, Wanted, plan};
 use weir_state::manifest::{Manifest, read_manifest};
 use weir_types::Result;
 use weir_types::ids::JobId;
@@ -53,7 +53,7 @@ impl Leader {
             let into = Into { graph, owner, namespace, claim, allow_duplicates: *allow_duplicates };
             restoring.judged(self.now(world), state, into)
         });
-        let held = Held {
+        let held = SnapshotContents {
             entry: restoring.record.snapshot.clone(),
             directory: restoring.record.directory.clone(),
             snapshot: manifest.snapshot,

@@ -7,7 +7,7 @@ use weir_types::snapshot::{Barrier, OperatorSnapshot, SnapshotTimings, StateFile
 use weir_types::{Code, Error};
 
 use super::TaskManager;
-use crate::cluster::subtask::{Part, Role, Sink, Subtask, Sums};
+use crate::cluster::subtask::{Role, Sink, SnapshotPart, Subtask, Sums};
 use crate::cluster::world::{Planted, World};
 
 /// A file on its way.
@@ -22,14 +22,14 @@ pub(super) struct Write {
 
 impl TaskManager {
     /// A barrier has passed a subtask.
-    pub(super) fn frozen(&mut self, world: &mut World, own: SubtaskId, barrier: Barrier, part: Part) {
+    pub(super) fn frozen(&mut self, world: &mut World, own: SubtaskId, barrier: Barrier, part: SnapshotPart) {
         match part {
-            Part::Positions(splits) => {
+            SnapshotPart::Positions(splits) => {
                 let operator = OperatorSnapshot { uid: "source".to_owned(), splits, ..OperatorSnapshot::default() };
                 self.ack(&own, &barrier, operator);
             }
-            Part::State { .. } if self.failed.contains(&barrier.snapshot) => {}
-            Part::State { sums, prepared } => {
+            SnapshotPart::State { .. } if self.failed.contains(&barrier.snapshot) => {}
+            SnapshotPart::State { sums, prepared } => {
                 let mut bytes = serde_json::to_vec(&sums).unwrap();
                 // It grows with what was read, so that what was estimated does not suffice for ever.
                 let read: u64 = sums.values().map(|(count, _)| count).sum();

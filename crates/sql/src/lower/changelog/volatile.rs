@@ -86,7 +86,7 @@ impl VolatileColumns {
                 let input = &nodes[node.inputs.first()?.from].columns;
                 Some(operands.moved(|read| exprs.iter().position(|expr| keys::distinct(expr, input) == Some(read))))
             }
-            NodeKind::Each(each) => match (each.input_columns.get(column), &each.what) {
+            NodeKind::Correlate(each) => match (each.input_columns.get(column), &each.what) {
                 (Some(read), _) | (None, EachKind::Unnest { array: read, .. }) => {
                     Some(self.of_input(&node.inputs, 0, *read)?.moved(|read| position(&each.input_columns, read)))
                 }

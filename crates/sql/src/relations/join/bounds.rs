@@ -122,7 +122,7 @@ fn is_over(rel: &Rel, column: usize) -> bool {
     match &rel.kind {
         Kind::Aggregate { .. } => matches!(rel.columns[column].role, Role::WindowEnd | Role::WindowTime),
         Kind::Calc { input, exprs, .. } => column_index(&exprs[column]).is_some_and(|column| is_over(input, column)),
-        Kind::Living { input, .. } => is_over(input, column),
+        Kind::StateTtl { input, .. } => is_over(input, column),
         _ => false,
     }
 }

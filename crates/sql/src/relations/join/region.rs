@@ -122,9 +122,9 @@ impl Region {
         let (equal, is_named) = (Equalities::of(self), !self.is_as_written(&steps));
         let part = |(at, rel): (usize, &Arc<Rel>)| {
             let columns = (self.firsts[at]..self.firsts[at] + rel.columns.len()).collect();
-            Part { set: 1 << at, rel: Arc::clone(rel), columns }
+            JoinedRelations { set: 1 << at, rel: Arc::clone(rel), columns }
         };
-        let mut parts: Vec<Part> = self.relations.iter().enumerate().map(part).collect();
+        let mut parts: Vec<JoinedRelations> = self.relations.iter().enumerate().map(part).collect();
         for Step { sides, why } in steps {
             let mut take = |set: Set| Some(parts.remove(parts.iter().position(|part| part.set == set)?));
             let Some((left, right)) = take(sides[0]).zip(take(sides[1])) else { continue };
@@ -157,24 +157,28 @@ fn first_table(mut rel: &Rel) -> &str {
 }
 
 /// Relations that have been joined.
-struct Part {
+struct JoinedRelations {
     set: Set,
     rel: Arc<Rel>,
     /// Which of the region's columns it has.
     columns: Vec<usize>,
 }
 
-impl Part {
+impl JoinedRelations {
     fn read(&self, expr: &Expr) -> Expr {
         substitute(expr, &mut |index| column(self.columns.iter().position(|own| *own == index).unwrap_or(0)))
     }
 
     /// Event time bounds no such join: it would leave out late rows, which the script has not asked for.
-    fn join(self, right: Part, on: &[Expr], placement: Placement) -> Part {
+    fn join(self, right: JoinedRelations, on: &[Expr], placement: Placement) -> JoinedRelations {
         let width = self.columns.len();
         let columns = self.rel.columns.iter().chain(&right.rel.columns);
         let columns: Vec<Column> = columns.map(|found| Column { role: Role::Plain, ..found.clone() }).collect();
-        let both = Part { set: self.set | right.set, rel: self.rel, columns: [self.columns, right.columns].concat() };
+        let both = JoinedRelations {
+            set: self.set | right.set,
+            rel: self.rel,
+            columns: [self.columns, right.columns].concat(),
+        };
         let (mut filters, mut keys, mut rest) = ([Vec::new(), Vec::new()], Vec::new(), Vec::new());
         for condition in on.iter().map(|condition| both.read(condition)) {
             match (Reads::of(&condition, width), Key::of(&condition, width)) {
@@ -197,7 +201,7 @@ impl Part {
             ttls_ms: [None; 2],
             placement: Some(placement),
         };
-        Part { rel: Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns }), ..both }
+        JoinedRelations { rel: Arc::new(Rel { kind: Kind::Join(Box::new(join)), columns }), ..both }
     }
 }
 

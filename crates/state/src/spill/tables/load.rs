@@ -40,7 +40,7 @@ impl Loaded {
 
 /// Entries as they were read, the newest first.
 #[derive(Default)]
-struct Found {
+struct LoadedEntries {
     /// The hash of each, when it is due, and where its rows are.
     entries: Vec<(u64, Option<i64>, Range<usize>)>,
     rows: Vec<u8>,
@@ -49,7 +49,7 @@ struct Found {
 /// The result of looking for some hashes.
 enum Lookup {
     /// The entries of the first `keys` hashes.
-    Complete { keys: usize, found: Found },
+    Complete { keys: usize, found: LoadedEntries },
     /// The first hash alone has too much to be read at once.
     Large { hash: u64, due_ms: Option<i64> },
 }
@@ -68,7 +68,7 @@ pub(super) struct KeyReader {
 
 impl KeyReader {
     /// Adds the next entries to `found` until it has `bytes_max` bytes. Returns whether more follow.
-    fn read(&mut self, found: &mut Found, bytes_max: usize) -> Result<bool> {
+    fn read(&mut self, found: &mut LoadedEntries, bytes_max: usize) -> Result<bool> {
         while let Some(scan) = self.scans.last_mut() {
             let Some(hash) = scan.peek()?.filter(|hash| *hash <= self.hash) else {
                 self.scans.pop();
@@ -148,7 +148,7 @@ impl SpilledTables {
     }
 
     fn load_part(&mut self, mut reader: KeyReader, limits: Limits, mut loaded: Loaded) -> Result<Loaded> {
-        let mut found = Found::default();
+        let mut found = LoadedEntries::default();
         let has_more = reader.read(&mut found, limits.load)?;
         if reader.bytes > limits.key {
             return Err(key_too_large(reader.hash, limits.key as u64));
@@ -212,7 +212,7 @@ impl SpilledTables {
     /// `IO`.
     pub fn load_all(&mut self) -> Result<Loaded> {
         let files: Vec<_> = self.runs.iter().map(|run| std::sync::Arc::clone(&run.file)).collect();
-        let mut found = Found::default();
+        let mut found = LoadedEntries::default();
         visit(&files, &|| true, |entry| {
             found.add(entry.hash, None, entry.rows);
             Ok(())
@@ -243,8 +243,9 @@ impl SpilledTables {
     }
 
     /// The entries of hashes that ascend, until they have more than so many bytes.
-    fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<Found> {
-        let (mut found, mut open, mut asked, mut closed) = (Found::default(), hashes.to_vec(), Vec::new(), Vec::new());
+    fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
+        let (mut found, mut open, mut asked, mut closed) =
+            (LoadedEntries::default(), hashes.to_vec(), Vec::new(), Vec::new());
         for run in self.runs.iter().rev() {
             asked.clear();
             asked.extend(open.iter().copied().filter(|hash| run.filter.may_have(*hash)));
@@ -267,7 +268,7 @@ impl SpilledTables {
     }
 
     /// Makes rows of entries, which the next run replaces.
-    fn take(&mut self, found: &Found, mut loaded: Loaded) -> Result<Loaded> {
+    fn take(&mut self, found: &LoadedEntries, mut loaded: Loaded) -> Result<Loaded> {
         let mut decoder = Decoder::new(&self.tables);
         let mut emit = |table: usize, batch| {
             loaded.batches.push((self.tables[table].name.clone(), batch));
@@ -284,7 +285,7 @@ impl SpilledTables {
     }
 }
 
-impl Found {
+impl LoadedEntries {
     fn add(&mut self, hash: u64, due_ms: Option<i64>, rows: &[u8]) {
         self.entries.push((hash, due_ms, self.rows.len()..self.rows.len() + rows.len()));
         self.rows.extend_from_slice(rows);

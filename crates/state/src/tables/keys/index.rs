@@ -25,7 +25,7 @@ pub(super) struct Index {
 }
 
 /// Where a key is, or would be.
-pub(super) enum Place {
+pub(super) enum ProbeResult {
     Slot(u32),
     Vacant(usize),
 }
@@ -104,15 +104,15 @@ impl Index {
 
     /// The slot with this hash that `is` accepts, or the place where it would be; there must be room.
     #[inline]
-    pub(super) fn find(&self, hash: u64, mut is: impl FnMut(u32) -> bool) -> Place {
+    pub(super) fn find(&self, hash: u64, mut is: impl FnMut(u32) -> bool) -> ProbeResult {
         let mut at = self.home(tag(hash));
         loop {
             let word = self.words[at];
             if word == EMPTY {
-                return Place::Vacant(at);
+                return ProbeResult::Vacant(at);
             }
             if let Some(slot) = slot_of(word, hash).filter(|&slot| is(slot)) {
-                return Place::Slot(slot);
+                return ProbeResult::Slot(slot);
             }
             at = (at + 1) & (self.words.len() - 1);
         }
@@ -124,8 +124,8 @@ impl Index {
         match self.words.is_empty() {
             true => None,
             false => match self.find(hash, is) {
-                Place::Slot(slot) => Some(slot),
-                Place::Vacant(_) => None,
+                ProbeResult::Slot(slot) => Some(slot),
+                ProbeResult::Vacant(_) => None,
             },
         }
     }
@@ -197,8 +197,8 @@ mod tests {
                     index.reserve(1).unwrap();
                     let is = |slot: u32| known.get(&key) == Some(&slot);
                     match index.find(hash(key), is) {
-                        Place::Slot(slot) => prop_assert_eq!(known.get(&key), Some(&slot)),
-                        Place::Vacant(place) => {
+                        ProbeResult::Slot(slot) => prop_assert_eq!(known.get(&key), Some(&slot)),
+                        ProbeResult::Vacant(place) => {
                             prop_assert!(!known.contains_key(&key));
                             index.put(place, hash(key), step);
                             known.insert(key, step);

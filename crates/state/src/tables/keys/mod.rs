@@ -22,7 +22,7 @@ pub use column::KeyValue;
 use column::{KeyColumn, Store, put};
 pub(crate) use frozen::FrozenKeyColumn;
 pub use frozen::FrozenKeys;
-use index::{Index, Place, slot_of};
+use index::{Index, ProbeResult, slot_of};
 
 /// Rows whose keys are looked up together.
 const STRIDE: usize = 256;
@@ -202,8 +202,8 @@ impl KeyTable {
     ) -> Result<u32> {
         let indexed = self.indexed(hash, last_word(keys, row));
         let place = match self.index.find(indexed, |slot| equal(&self.columns, slot, row)) {
-            Place::Slot(slot) => return Ok(slot),
-            Place::Vacant(place) => place,
+            ProbeResult::Slot(slot) => return Ok(slot),
+            ProbeResult::Vacant(place) => place,
         };
         let (slot, fresh) = next_slot(&mut self.free, self.hashes.len())?;
         for (column, key) in self.columns.iter_mut().zip(keys) {
@@ -306,7 +306,7 @@ impl KeyTable {
             let columns = self.columns.iter().zip(&other.columns);
             columns.into_iter().all(|(column, other)| column.value(own) == other.value(slot))
         };
-        if let Place::Vacant(place) = self.index.find(indexed, equal) {
+        if let ProbeResult::Vacant(place) = self.index.find(indexed, equal) {
             let (own, _) = next_slot(&mut Free::default(), self.hashes.len())?;
             for (column, other) in self.columns.iter_mut().zip(&other.columns) {
                 column.push(other.value(slot))?;

@@ -1,6 +1,6 @@
 //! What a path may end with, to make a value of what it has found: a function, `.length()`, or several members, `['a', 'b']`.
 
-use super::{Children, Found, Step, place, quoted};
+use super::{Children, PathResult, Step, place, quoted};
 use crate::scalar::cast::write_double;
 use crate::scalar::json::value::{Json, Kind, write_text};
 
@@ -54,17 +54,17 @@ impl Ending {
     }
 
     /// What it makes of the one value that a path leads to.
-    pub(super) fn of_one<'a>(&self, value: &str) -> Found<'a> {
+    pub(super) fn of_one<'a>(&self, value: &str) -> PathResult<'a> {
         made(self.of(value))
     }
 
     /// What it makes of each of several values. Those that `..` has found are one list to a function.
-    pub(super) fn of_many<'a>(&self, values: &[&str], descended: bool) -> Found<'a> {
+    pub(super) fn of_many<'a>(&self, values: &[&str], descended: bool) -> PathResult<'a> {
         if descended && !matches!(self, Self::Members(_)) {
             return made(self.of_elements(values));
         }
         let each: Vec<String> = values.iter().filter_map(|value| self.of(value)).collect();
-        Found::Made(format!("[{}]", each.join(",")))
+        PathResult::Made(format!("[{}]", each.join(",")))
     }
 
     fn of(&self, value: &str) -> Option<String> {
@@ -116,8 +116,8 @@ impl Summary {
     }
 }
 
-fn made<'a>(value: Option<String>) -> Found<'a> {
-    value.map_or(Found::Error("the end of the path does not go with what it has found"), Found::Made)
+fn made<'a>(value: Option<String>) -> PathResult<'a> {
+    value.map_or(PathResult::Error("the end of the path does not go with what it has found"), PathResult::Made)
 }
 
 fn in_quotes(name: &str) -> String {

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::{Found, Path, quoted};
+use super::{Path, PathResult, quoted};
 use crate::scalar::json::value::{Json, write_text};
 use crate::scalar::regular::matches_whole;
 
@@ -97,15 +97,15 @@ impl Operand {
     /// Its value as JSON, unless it is missing.
     fn text<'a>(&'a self, here: &'a str, document: &'a str) -> Option<Cow<'a, str>> {
         let found = match self {
-            Self::Constant(text) => Found::One(text),
+            Self::Constant(text) => PathResult::One(text),
             Self::Here(path) => path.find_from(here, document),
             Self::Document(path) => path.find_from(document, document),
         };
         match found {
-            Found::Error(_) => None,
-            Found::One(text) => Some(text.into()),
-            Found::Many(parts) => (!parts.is_empty()).then(|| format!("[{}]", parts.join(",")).into()),
-            Found::Made(text) => Some(text.into()),
+            PathResult::Error(_) => None,
+            PathResult::One(text) => Some(text.into()),
+            PathResult::Many(parts) => (!parts.is_empty()).then(|| format!("[{}]", parts.join(",")).into()),
+            PathResult::Made(text) => Some(text.into()),
         }
     }
 }

@@ -1,0 +1,191 @@
+//! Rows with a NULL in a column that is NOT NULL in the table: dropped before they reach the sink, and counted, where the job's options
+//! ask for that.
+//!
+//! Such a row is not in the table. So the change that would make one of an older version deletes that version.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, BooleanArray, RecordBatch};
+use arrow::buffer::ScalarBuffer;
+use arrow::compute::filter_record_batch;
+use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
+use async_trait::async_trait;
+use metrics::counter;
+use tracing::warn;
+use weir_dataflow::element::{Batch, RowOp, Watermark};
+use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_types::ids::BarrierId;
+use weir_types::snapshot::Barrier;
+use weir_types::{Error, Result};
+
+/// See the module's documentation.
+pub(crate) struct DropNullRows {
+    table: String,
+    /// The columns that are NOT NULL.
+    columns: Vec<usize>,
+    /// The table's key, if a record is the newest version of its row: that is not taken back before it is replaced.
+    upserted_by: Option<Vec<usize>>,
+    schema: SchemaRef,
+    dropped: u64,
+    sink: Box<dyn Sink>,
+}
+
+impl DropNullRows {
+    /// The sink that `build` makes, or one that gets complete rows only.
+    pub(crate) fn around(
+        mut context: SinkContext,
+        build: impl FnOnce(SinkContext) -> Result<Box<dyn Sink>>,
+    ) -> Result<Box<dyn Sink>> {
+        let columns = context.spec.dropped_nulls(&context.schema)?;
+        if columns.is_empty() {
+            return build(context);
+        }
+        let connector = &context.spec.connector;
+        let is_replaced = connector.is_upsert() && !connector.has_change_format();
+        let upserted_by = is_replaced.then(|| context.spec.primary_key.clone());
+        if upserted_by.is_none() {
+            let field = |(index, field): (usize, &Arc<Field>)| {
+                field.as_ref().clone().with_nullable(field.is_nullable() && !columns.contains(&index))
+            };
+            context.schema =
+                Arc::new(Schema::new(context.schema.fields().iter().enumerate().map(field).collect::<Vec<_>>()));
+        }
+        let (table, schema) = (context.spec.table.clone(), Arc::clone(&context.schema));
+        Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, sink: build(context)? }))
+    }
+
+    /// The changes of complete rows; none: there are none.
+    fn complete(&mut self, batch: &Batch) -> Result<Option<Batch>> {
+        let has = |columns: &[usize], row: usize| columns.iter().all(|column| batch.rows.column(*column).is_valid(row));
+        let with = |rows: RecordBatch| RecordBatch::try_new(Arc::clone(&self.schema), rows.columns().to_vec());
+        if self.columns.iter().all(|column| batch.rows.column(*column).null_count() == 0) {
+            return Ok(Some(Batch { rows: with(batch.rows.clone()).map_err(failed)?, ops: batch.ops.clone() }));
+        }
+        let (mut kept, mut ops, mut dropped) = (Vec::with_capacity(batch.len()), Vec::new(), 0);
+        for row in 0..batch.len() {
+            let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
+            let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
+            let is_complete = has(&self.columns, row);
+            let replaces = adds && self.upserted_by.as_ref().is_some_and(|key| has(key, row));
+            dropped += u64::from(adds && !is_complete);
+            kept.push(is_complete || replaces);
+            if is_complete || replaces {
+                ops.push(if is_complete { op } else { RowOp::Delete as u8 });
+            }
+        }
+        if dropped > 0 {
+            self.dropped += dropped;
+            counter!("weir_sink_rows_dropped_total", "table" => self.table.clone()).increment(dropped);
+            warn!(table = %self.table, dropped, total = self.dropped, "rows with a NULL in a column that is NOT NULL dropped");
+        }
+        if ops.is_empty() {
+            return Ok(None);
+        }
+        let rows = filter_record_batch(&batch.rows, &BooleanArray::from(kept)).and_then(with).map_err(failed)?;
+        let inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
+        Ok(Some(Batch { rows, ops: (!inserts).then(|| ScalarBuffer::from(ops)) }))
+    }
+}
+
+fn failed(error: ArrowError) -> Error {
+    Error::internal("rows cannot be looked through for NULLs").with_detail(error.to_string())
+}
+
+#[async_trait(?Send)]
+impl Sink for DropNullRows {
+    fn write(&mut self, batch: &Batch) -> Result<()> {
+        match self.complete(batch)? {
+            Some(complete) => self.sink.write(&complete),
+            None => Ok(()),
+        }
+    }
+
+    async fn ready(&mut self) -> Result<()> {
+        self.sink.ready().await
+    }
+
+    fn advance(&mut self, watermark: Watermark) {
+        self.sink.advance(watermark);
+    }
+
+    fn prepare(&mut self, barrier: &Barrier) -> Result<Prepared> {
+        self.sink.prepare(barrier)
+    }
+
+    fn committed(&mut self, barrier: BarrierId) {
+        self.sink.committed(barrier);
+    }
+
+    async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
+        self.sink.finish().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::{ArrayRef, Int64Array};
+    use arrow_schema::DataType;
+    use weir_types::Code;
+
+    use super::*;
+
+    /// Nothing is written in these tests.
+    struct Nowhere;
+
+    #[async_trait(?Send)]
+    impl Sink for Nowhere {
+        fn write(&mut self, _batch: &Batch) -> Result<()> {
+            Err(Error::new(Code::Unsupported, "nothing is written here"))
+        }
+
+        async fn ready(&mut self) -> Result<()> {
+            Ok(())
+        }
+
+        fn prepare(&mut self, _barrier: &Barrier) -> Result<Prepared> {
+            Ok(Box::pin(std::future::ready(Ok(None))))
+        }
+
+        async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
+            Ok(None)
+        }
+    }
+
+    /// What is left of changes of (id, n), where n is NOT NULL.
+    fn left(upserted_by: Option<Vec<usize>>, changes: &[(RowOp, Option<i64>, Option<i64>)]) -> Vec<(u8, i64)> {
+        let ids: Int64Array = changes.iter().map(|(_, id, _)| *id).collect();
+        let numbers: Int64Array = changes.iter().map(|(_, _, n)| *n).collect();
+        let nullable = |nullable| {
+            Arc::new(Schema::new(vec![
+                Field::new("id", DataType::Int64, true),
+                Field::new("n", DataType::Int64, nullable),
+            ]))
+        };
+        let columns: Vec<ArrayRef> = vec![Arc::new(ids), Arc::new(numbers)];
+        let rows = RecordBatch::try_new(nullable(true), columns).unwrap();
+        let ops = changes.iter().map(|(op, ..)| *op as u8).collect();
+        let schema = nullable(upserted_by.is_some());
+        let (table, sink) = ("t".to_owned(), Box::new(Nowhere));
+        let mut complete = DropNullRows { table, columns: vec![1], upserted_by, schema, dropped: 0, sink };
+        let Some(batch) = complete.complete(&Batch { rows, ops: Some(ops) }).unwrap() else { return Vec::new() };
+        let ids = batch.rows.column(0).as_any().downcast_ref::<Int64Array>().unwrap();
+        (0..batch.len()).map(|row| (batch.ops.as_ref().map_or(0, |ops| ops[row]), ids.value(row))).collect()
+    }
+
+    #[test]
+    fn a_row_without_a_value_that_must_be_there_is_no_row_of_the_table() {
+        use RowOp::{Insert, UpdateAfter, UpdateBefore};
+        let changes = [
+            (Insert, Some(1), Some(5)),
+            (Insert, Some(2), None),
+            (UpdateBefore, Some(1), Some(5)),
+            (UpdateAfter, Some(1), None),
+            (Insert, Some(3), Some(7)),
+        ];
+        assert_eq!(left(None, &changes), [(0, 1), (1, 1), (0, 3)]);
+        assert_eq!(left(None, &changes[1..2]), []);
+        // What is written by its key is not taken back first: the older version goes.
+        let upserts = [(UpdateAfter, Some(1), None), (UpdateAfter, Some(3), Some(8)), (Insert, None, None)];
+        assert_eq!(left(Some(vec![0]), &upserts), [(3, 1), (2, 3)]);
+    }
+}

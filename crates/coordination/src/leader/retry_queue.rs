@@ -1,0 +1,120 @@
+//! The retry queue. All operations that are retried until they succeed share this queue and one backoff policy.
+//!
+//! Invariant: each operation has at most one try in progress.
+
+use std::collections::BTreeMap;
+
+use weir_types::backoff::Backoff;
+use weir_types::ids::{JobId, SnapshotId};
+use weir_types::time::Millis;
+
+use crate::deadlines::Deadlines;
+
+/// Something that has to be done, however often it fails.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RetryTask {
+    /// Committing a job's output.
+    Output(JobId),
+    /// Deleting a job's shared files that nothing refers to any more.
+    Release(JobId),
+    /// Removing a snapshot.
+    Removal(SnapshotId),
+    /// Removing what a failed snapshot has left.
+    Sweep(SnapshotId),
+}
+
+/// How far a chore is.
+#[derive(Debug, Default)]
+struct Progress {
+    is_under_way: bool,
+    backoff: Backoff,
+}
+
+/// All chores that are not done.
+#[derive(Debug, Default)]
+pub(super) struct RetryQueue {
+    of: BTreeMap<RetryTask, Progress>,
+    /// When each is tried.
+    tries: Deadlines<RetryTask>,
+}
+
+impl RetryQueue {
+    /// Begins a try, unless one is under way.
+    pub(super) fn begin(&mut self, task: RetryTask) -> bool {
+        self.tries.set(&task, None);
+        !std::mem::replace(&mut self.of.entry(task).or_default().is_under_way, true)
+    }
+
+    /// It is tried at that time.
+    pub(super) fn put_off(&mut self, task: RetryTask, until: Millis) {
+        self.tries.set(&task, Some(until));
+        self.of.entry(task).or_default();
+    }
+
+    /// A try has failed: there will be another one. Whether that is to be logged.
+    pub(super) fn failed(&mut self, now: Millis, task: RetryTask) -> bool {
+        let progress = self.of.entry(task.clone()).or_default();
+        progress.is_under_way = false;
+        let pause = progress.backoff.failed();
+        self.tries.set(&task, Some(now.plus(pause.as_millis() as u64)));
+        progress.backoff.is_news()
+    }
+
+    /// It is done, or there is nothing to do.
+    pub(super) fn end(&mut self, task: &RetryTask) {
+        self.tries.set(task, None);
+        self.of.remove(task);
+    }
+
+    pub(super) fn has_failed(&self, task: &RetryTask) -> bool {
+        self.of.get(task).is_some_and(|progress| progress.backoff.has_failed())
+    }
+
+    pub(super) fn is_under_way(&self, task: &RetryTask) -> bool {
+        self.of.get(task).is_some_and(|progress| progress.is_under_way)
+    }
+
+    /// Those whose time has come, each once.
+    pub(super) fn due(&mut self, now: Millis) -> Vec<RetryTask> {
+        let due: Vec<RetryTask> = self.tries.due(now).into_iter().collect();
+        due.iter().for_each(|task| self.tries.set(task, None));
+        due
+    }
+
+    /// When [`RetryQueue::due`] next has something.
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.tries.next()
+    }
+
+    /// What they are, for people.
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.of.keys().map(|task| format!("{task:?}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_fails_is_tried_again_ever_later_and_one_try_at_a_time() {
+        let (mut retry_queue, task) = (RetryQueue::default(), RetryTask::Output(JobId::new("job").unwrap()));
+        assert!(retry_queue.begin(task.clone()) && !retry_queue.begin(task.clone()));
+        let mut now = Millis(0);
+        let pauses: Vec<u64> = (0..5)
+            .map(|failure| {
+                assert_eq!(retry_queue.failed(now, task.clone()), [0, 1, 3].contains(&failure), "what is said");
+                let at = retry_queue.next_deadline().unwrap();
+                let pause_ms = at.since(now);
+                assert_eq!(retry_queue.due(Millis(at.0 - 1)), []);
+                now = at;
+                assert_eq!((retry_queue.due(now), retry_queue.due(now)), (vec![task.clone()], vec![]));
+                assert!(retry_queue.begin(task.clone()));
+                pause_ms
+            })
+            .collect();
+        assert_eq!(pauses, [20, 40, 80, 160, 320]);
+        retry_queue.end(&task);
+        assert_eq!(retry_queue.names().count(), 0);
+    }
+}

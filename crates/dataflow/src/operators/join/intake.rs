@@ -1,0 +1,220 @@
+//! Applies an input batch to the state of a join, and finds the first candidate match of each row.
+//!
+//! All joins look up keys in the same way. Regular, time-bounded and temporal joins differ in which rows they store and
+//! for how long, so each of them has its own function for that step.
+
+use weir_state::key_hash::hash_values;
+use weir_state::values::Values;
+use weir_types::Result;
+
+use super::Join;
+use super::bounds::BoundKind;
+use super::pending::{LEFT_OUT, Pending, adds};
+use super::side::NONE;
+use crate::element::{Batch, RowOp};
+use crate::operators::sorted::check_range;
+
+/// A batch while its rows are being stored. All vectors but `values` have one element per row.
+struct IncomingRows<'a> {
+    input: usize,
+    batch: &'a Batch,
+    /// The stored columns that are not part of the key.
+    values: &'a [Values],
+    hashes: &'a [u64],
+    /// The slot of the row's key, or [`NONE`] if the row cannot match.
+    key_slots: &'a [u32],
+    /// The watermark that the batch's partition had reached, which decides whether a row is late.
+    partition_watermark: i64,
+    /// The slot in which the row is stored, [`NONE`] if it is not stored, or [`LEFT_OUT`] if it has no effect.
+    row_slots: &'a mut [u32],
+    /// The first stored row of the other input that the row is compared with, or [`NONE`].
+    first_candidates: &'a mut [u32],
+}
+
+impl IncomingRows<'_> {
+    /// Returns the slot of a row's key, or `None` if the row does not affect the state.
+    #[inline]
+    fn key_of(&self, row: usize) -> Option<u32> {
+        let key = self.key_slots[row];
+        (key != NONE && self.row_slots[row] != LEFT_OUT).then_some(key)
+    }
+}
+
+impl Join {
+    /// Stores or retracts the rows of a batch, and returns them ready to be matched.
+    pub(super) fn apply_batch(&mut self, input: usize, batch: Batch, partition_watermark: i64) -> Result<Pending> {
+        let batch = batch.normalize_nested()?;
+        let columns = batch.rows.columns();
+        let side_plan = &self.plan.inputs[input];
+        let keys = side_plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
+        let values = side_plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
+        let mut hashes = Vec::new();
+        hash_values(&keys, batch.len(), &mut hashes);
+        check_range(self.range, &hashes)?;
+        let bound_kind = self.plan.bounds.as_ref().map(|bounds| bounds.by);
+        let ends = match &self.plan.bounds {
+            Some(bounds) => bounds.ends(input, |column| &columns[column])?,
+            None => None,
+        };
+
+        let mut row_slots = vec![NONE; batch.len()];
+        if let (Some(BoundKind::Window), Some(ends)) = (bound_kind, &ends) {
+            self.drop_rows_of_closed_windows(ends, &hashes, partition_watermark, &mut row_slots);
+        }
+        let key_slots = self.look_up_keys(&keys, &hashes, &row_slots)?;
+        let netted = self.net((input, &batch), (&key_slots, &values), &mut row_slots)?;
+        self.update_indexes(1 - input, &key_slots)?;
+
+        let mut first_candidates = self.first_candidates(input, &key_slots, &row_slots);
+        let rows = IncomingRows {
+            input,
+            batch: &batch,
+            values: &values,
+            hashes: &hashes,
+            key_slots: &key_slots,
+            partition_watermark,
+            row_slots: &mut row_slots,
+            first_candidates: &mut first_candidates,
+        };
+        match &ends {
+            None => self.store_regular(rows)?,
+            Some(times) if bound_kind == Some(BoundKind::Version) => self.store_temporal(rows, times)?,
+            Some(ends) => self.store_time_bounded(rows, ends)?,
+        }
+        let pending = Pending::new(input, batch, key_slots, row_slots, first_candidates);
+        Ok(pending.judged(ends, partition_watermark).with_netted(netted))
+    }
+
+    /// Stores the rows of an input that event time does not expire, and removes the rows that are retracted.
+    fn store_regular(&mut self, rows: IncomingRows<'_>) -> Result<()> {
+        let needs_one_row_per_key = self.plan.only_keys_of(rows.input);
+        let side = &mut self.sides[rows.input];
+        for row in 0..rows.batch.len() {
+            let Some(key) = rows.key_of(row) else { continue };
+            if !adds(rows.batch, row) {
+                side.retract(&self.keys, rows.values, (key, row), None)?;
+            } else if needs_one_row_per_key && side.first(key) != NONE {
+                // The stored row already has all matches that this row would have, so only its TTL is refreshed.
+                if self.clock.is_some() {
+                    side.rows.mark(side.first(key));
+                }
+                rows.first_candidates[row] = NONE;
+            } else {
+                rows.row_slots[row] = side.add(rows.values, key, row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the rows of an interval or window join until the watermarks in `ends`. A row whose end has passed is
+    /// matched but not stored.
+    fn store_time_bounded(&mut self, rows: IncomingRows<'_>, ends: &[i64]) -> Result<()> {
+        for (row, &end) in ends.iter().enumerate() {
+            let Some(key) = rows.key_of(row) else { continue };
+            if end > self.expired_until.of(rows.hashes[row]) {
+                let slot = self.sides[rows.input].add(rows.values, key, row)?;
+                rows.row_slots[row] = slot;
+                self.record_lateness(rows.input, slot, end, rows.partition_watermark);
+                self.sides[rows.input].ends.add(end, slot);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the left rows or the versions of a temporal join. They are matched when the watermark reaches `times`.
+    fn store_temporal(&mut self, rows: IncomingRows<'_>, times: &[i64]) -> Result<()> {
+        let input = rows.input;
+        rows.first_candidates.fill(NONE);
+        for (row, &time) in times.iter().enumerate() {
+            let Some(key) = rows.key_of(row) else { continue };
+            let joined_until = self.expired_until.of(rows.hashes[row]);
+            let is_retraction = !adds(rows.batch, row);
+            if is_retraction && self.plan.retracts_rows(input) {
+                let was_waiting = self.sides[input].retract(&self.keys, rows.values, (key, row), Some(time))?;
+                if !was_waiting && time <= joined_until {
+                    // The row was already joined, so its result is retracted with the same version.
+                    rows.row_slots[row] = NONE;
+                    rows.first_candidates[row] = self.version_at(key, time);
+                } else {
+                    rows.row_slots[row] = LEFT_OUT;
+                }
+                continue;
+            }
+            if rows.batch.ops.as_ref().is_some_and(|ops| ops[row] == RowOp::UpdateBefore as u8) {
+                // The next version determines when this one ends.
+                continue;
+            }
+            let slot = self.sides[input].add(rows.values, key, row)?;
+            rows.row_slots[row] = slot;
+            // A version can arrive after the watermark, for example from an idle partition. Earlier rows were joined
+            // without it, so their retractions must not see it either.
+            let was_missed = input == 1 && self.plan.retracting[0] && time <= joined_until;
+            let watermark =
+                if was_missed { rows.partition_watermark.max(joined_until) } else { rows.partition_watermark };
+            self.record_lateness(input, slot, time, watermark);
+            let side = &mut self.sides[input];
+            // A late row waits until all rows up to its partition's watermark have arrived.
+            side.ends.add(time.max(watermark), slot);
+            if is_retraction && let Some(deleted) = &mut side.deleted {
+                *deleted.get_mut(slot) = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the late rows of a window join as [`LEFT_OUT`], and counts them.
+    fn drop_rows_of_closed_windows(&mut self, ends: &[i64], hashes: &[u64], watermark: i64, row_slots: &mut [u32]) {
+        for ((&end, &hash), slot) in ends.iter().zip(hashes).zip(row_slots) {
+            if end <= self.expired_until.of(hash).max(watermark) {
+                *slot = LEFT_OUT;
+                self.late_rows += 1;
+            }
+        }
+    }
+
+    /// Remembers the watermark at which a stored row arrived, if the row may be too late for some of its matches.
+    #[inline]
+    fn record_lateness(&mut self, input: usize, slot: u32, end: i64, watermark: i64) {
+        if watermark > i64::MIN && self.plan.bounds.as_ref().is_some_and(|bounds| bounds.may_be_late(end, watermark)) {
+            self.sides[input].passed.insert(slot, watermark);
+        }
+    }
+
+    /// Returns the slot of each row's key, and inserts new keys. A row that cannot match gets [`NONE`].
+    fn look_up_keys(&mut self, keys: &[Values], hashes: &[u64], row_slots: &[u32]) -> Result<Vec<u32>> {
+        let matchable = self.matchable_rows(keys, row_slots);
+        let mut found = Vec::new();
+        self.keys.lookup_or_insert(hashes, keys, &matchable, &mut found)?;
+        self.sides.iter_mut().for_each(|side| side.reserve(self.keys.slots()));
+        if matchable.len() == hashes.len() {
+            return Ok(found);
+        }
+        let mut key_slots = vec![NONE; hashes.len()];
+        matchable.iter().zip(found).for_each(|(&row, key)| key_slots[row as usize] = key);
+        Ok(key_slots)
+    }
+
+    /// Returns the rows that are not left out and have no null in a key column whose nulls never match.
+    fn matchable_rows(&self, keys: &[Values], row_slots: &[u32]) -> Vec<u32> {
+        let strict: Vec<&Values> = keys
+            .iter()
+            .zip(&self.plan.nulls_equal)
+            .filter(|(key, equal)| !**equal && key.nulls.is_some())
+            .map(|(key, _)| key)
+            .collect();
+        let rows = 0..row_slots.len() as u32;
+        if strict.is_empty() && !row_slots.contains(&LEFT_OUT) {
+            return rows.collect();
+        }
+        let can_match =
+            |row: &u32| row_slots[*row as usize] != LEFT_OUT && !strict.iter().any(|key| key.is_null(*row as usize));
+        rows.filter(can_match).collect()
+    }
+
+    /// Returns, for each row, the first stored row of the other input that has the same key.
+    fn first_candidates(&self, input: usize, key_slots: &[u32], row_slots: &[u32]) -> Vec<u32> {
+        let other = &self.sides[1 - input];
+        let first = |(&key, &slot): (&u32, &u32)| if key == NONE || slot == LEFT_OUT { NONE } else { other.first(key) };
+        key_slots.iter().zip(row_slots).map(first).collect()
+    }
+}

@@ -1,0 +1,410 @@
+//! Tests of the head of a source chain: positions, event time per split, idleness, coalescing.
+
+use async_trait::async_trait;
+use weir_types::ids::{Attempt, ChainId, JobId, SubtaskId, SubtaskIndex};
+use weir_types::snapshot::OffsetContext;
+
+use weir_types::debloat::DebloatTarget;
+
+use super::*;
+use crate::fixtures::{at_start, rows, values};
+use crate::warnings::SourceWarnings;
+
+/// A source that never brings anything by itself.
+struct Silent {
+    awaits_splits: bool,
+}
+
+#[async_trait(?Send)]
+impl Source for Silent {
+    async fn next(&mut self) -> Result<SourceEvent> {
+        std::future::pending().await
+    }
+
+    fn awaits_splits(&self) -> bool {
+        self.awaits_splits
+    }
+
+    fn add_splits(&mut self, _splits: Vec<SplitPosition>) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// A source whose only split was deleted at offset 9, and which cannot reach its input.
+struct Deleted(SourceWarnings);
+
+#[async_trait(?Send)]
+impl Source for Deleted {
+    async fn next(&mut self) -> Result<SourceEvent> {
+        std::future::pending().await
+    }
+
+    fn lag(&self, _split: usize) -> Option<u64> {
+        Some(0)
+    }
+
+    fn resume_point(&self, _split: usize) -> Option<(u64, OffsetContext)> {
+        Some((9, OffsetContext { epoch: Some(2), ..OffsetContext::default() }))
+    }
+
+    fn is_absent(&self, _split: usize) -> bool {
+        true
+    }
+
+    fn warnings(&self) -> Option<&SourceWarnings> {
+        Some(&self.0)
+    }
+}
+
+#[test]
+fn a_source_reports_its_resume_point_and_an_absent_split_is_idle_at_once() {
+    let mut scenario =
+        Scenario::of(Deleted(SourceWarnings::default()), vec![SplitPosition::new("a".to_owned(), 0, None)], None);
+    let positions = scenario.reader.positions();
+    assert_eq!((positions[0].offset, positions[0].context.epoch), (9, Some(2)));
+    let empty = ReaderEvent::Event(SourceEvent::Backlog { split: 0, is_empty: true });
+    scenario.reader.on_found(empty, scenario.start, &mut scenario.work).unwrap();
+    assert!(matches!(scenario.work.pop_back(), Some(Work::Idle)));
+}
+
+#[test]
+fn the_lag_is_unknown_while_a_source_cannot_reach_its_input() {
+    let warnings = SourceWarnings::default();
+    let mut scenario = Scenario::of(Deleted(warnings.clone()), vec![SplitPosition::new("a".to_owned(), 0, None)], None);
+    let metrics = SubtaskMetrics::default();
+    scenario.reader.report(&metrics);
+    let progress = || {
+        let job = JobId::new("job").unwrap();
+        let progress =
+            metrics.progress(SubtaskId { job, chain: ChainId(0), index: SubtaskIndex(0), attempt: Attempt(1) });
+        (progress.lag, progress.warnings)
+    };
+    warnings.raise("fetch", Error::unavailable("no broker"));
+    assert_eq!(progress(), (None, vec![Error::unavailable("no broker")]));
+    warnings.clear("fetch");
+    assert_eq!(progress(), (Some(0), Vec::new()));
+}
+
+struct Scenario {
+    reader: SourceReader,
+    start: Instant,
+    offsets: Vec<u64>,
+    work: VecDeque<Work>,
+}
+
+impl Scenario {
+    fn new(splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
+        Self::of(Silent { awaits_splits: false }, splits, idle_timeout_ms)
+    }
+
+    /// Of a table that may get more splits.
+    fn open(splits: Vec<SplitPosition>) -> Self {
+        Self::of(Silent { awaits_splits: true }, splits, None)
+    }
+
+    fn of(source: impl Source + 'static, splits: Vec<SplitPosition>, idle_timeout_ms: Option<u64>) -> Self {
+        let rules = ReaderRules {
+            calc: None,
+            watermark: Some(WatermarkGenerator::with_delay(1, 10)),
+            idle_timeout: idle_timeout_ms.map(Duration::from_millis),
+            limits: BatchLimits { rows: 8, ..BatchLimits::default() },
+            sizer: BatchSizer::new(DebloatTarget::OFF, 8, 1),
+        };
+        let start = Instant::now();
+        let offsets = splits.iter().map(|split| split.offset).collect();
+        Self {
+            reader: SourceReader::new(Box::new(source), splits, rules, start),
+            start,
+            offsets,
+            work: VecDeque::new(),
+        }
+    }
+
+    fn seen(&mut self) -> Vec<String> {
+        let name = |work| match work {
+            Work::Rows { batch, passed, .. } => {
+                let times = values(&batch.rows).iter().map(|row| row.1).collect::<Vec<_>>();
+                if passed == Watermark::MIN {
+                    format!("rows {times:?}")
+                } else {
+                    format!("late {times:?} by {}", passed.0)
+                }
+            }
+            Work::Join(batches, _) => format!("join {}", batches.len()),
+            Work::Watermark(Watermark::MAX) => "watermark max".to_owned(),
+            Work::Watermark(Watermark::MIN) => "watermark min".to_owned(),
+            Work::Watermark(watermark) => format!("watermark {}", watermark.0),
+            Work::Idle => "idle".to_owned(),
+            Work::Drained => "drained".to_owned(),
+            work => format!("{work:?}"),
+        };
+        self.work.drain(..).map(name).collect()
+    }
+
+    fn start(&mut self) -> Vec<String> {
+        self.reader.start(&mut self.work);
+        self.seen()
+    }
+
+    fn at(&self, ms: u64) -> Instant {
+        self.start + Duration::from_millis(ms)
+    }
+
+    fn found(&mut self, found: ReaderEvent, at_ms: u64) -> Vec<String> {
+        let now = self.at(at_ms);
+        self.reader.on_found(found, now, &mut self.work).unwrap();
+        self.seen()
+    }
+
+    /// Rows with these event times, then a pause of the source.
+    fn rows(&mut self, split: usize, times: &[i64], at_ms: u64) -> Vec<String> {
+        self.offsets[split] += times.len() as u64;
+        let rows = rows(&times.iter().map(|ts| (0, *ts)).collect::<Vec<_>>());
+        let next_offset = self.offsets[split];
+        let mut seen = self.found(
+            ReaderEvent::Event(SourceEvent::Rows { split, rows, ops: None, next_offset, event_time_max_ms: None }),
+            at_ms,
+        );
+        seen.extend(self.found(ReaderEvent::Pause, at_ms));
+        seen
+    }
+
+    /// A split comes.
+    fn add(&mut self, split: &str, are_held: bool) -> Vec<String> {
+        let (now, position) = (self.start, at_start(split).joining());
+        self.offsets.extend((!are_held).then_some(0));
+        self.reader.add(vec![position], are_held, now, &mut self.work).unwrap();
+        self.seen()
+    }
+
+    fn timer(&mut self, at_ms: u64) -> Vec<String> {
+        let now = self.at(at_ms);
+        self.reader.on_timer(now, &mut self.work);
+        self.seen()
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+fn backlog(split: usize, is_empty: bool) -> ReaderEvent {
+    ReaderEvent::Event(SourceEvent::Backlog { split, is_empty })
+}
+
+#[test]
+fn the_watermark_is_the_minimum_over_splits_and_follows_its_rows() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+    assert_eq!(reader.start(), NOTHING);
+    assert_eq!(reader.rows(0, &[100, 91], 0), ["rows [100, 91]"], "the other split has brought nothing yet");
+    assert_eq!(reader.rows(1, &[50], 0), ["rows [50]", "watermark 40"]);
+    assert_eq!(reader.rows(1, &[20], 0), ["late [20] by 40"], "it never falls");
+    assert_eq!(reader.rows(1, &[500], 0), ["rows [500]", "watermark 90"]);
+    assert_eq!(
+        reader.reader.positions().iter().map(|p| (p.offset, p.watermark_ms)).collect::<Vec<_>>(),
+        [(2, 90), (3, 490)]
+    );
+}
+
+#[test]
+fn late_rows_come_behind_what_their_split_had_passed() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], None);
+    reader.rows(1, &[50], 0);
+    assert_eq!(
+        reader.rows(0, &[100, 89, 95, 120, 111, 105], 0),
+        ["rows [100]", "watermark 40", "late [89, 95, 120, 111] by 90", "late [105] by 110"]
+    );
+    assert_eq!(reader.rows(0, &[112], 0), ["rows [112]"]);
+    assert_eq!(reader.rows(0, &[100], 0), ["late [100] by 110"], "whatever batch it lies in");
+}
+
+#[test]
+fn small_batches_are_joined_while_the_source_has_more() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    let event = |offset: u64| SourceEvent::Rows {
+        split: 0,
+        rows: rows(&[(0, 100 + offset as i64)]),
+        ops: None,
+        next_offset: offset,
+        event_time_max_ms: None,
+    };
+    for offset in 1..4 {
+        assert_eq!(reader.found(ReaderEvent::Event(event(offset)), 0), NOTHING);
+    }
+    assert_eq!(reader.found(ReaderEvent::Event(event(4)), 0), ["join 4", "watermark 94"], "half a batch is enough");
+    assert_eq!(reader.found(ReaderEvent::Event(event(5)), 0), NOTHING);
+    assert_eq!(reader.found(ReaderEvent::Pause, 0), ["rows [105]", "watermark 95"]);
+}
+
+#[test]
+fn a_restored_split_announces_its_watermark_before_any_row() {
+    let restored = |watermark_ms| SplitPosition { offset: 7, watermark_ms, ..at_start("a") };
+    assert_eq!(Scenario::new(vec![restored(30), restored(20)], None).start(), ["watermark 20"]);
+    assert_eq!(Scenario::new(vec![restored(30), at_start("b")], None).start(), NOTHING);
+}
+
+#[test]
+fn finished_splits_do_not_hold_event_time_back_and_the_last_one_ends_it() {
+    let finished = SplitPosition { finished: true, watermark_ms: 5, ..at_start("a") };
+    let mut reader = Scenario::new(vec![finished.clone(), at_start("b"), at_start("c")], None);
+    assert_eq!(reader.start(), NOTHING);
+    assert_eq!(reader.rows(1, &[60], 0), ["rows [60]"]);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 2 }), 0), ["watermark 50"]);
+    assert_eq!(
+        reader.found(ReaderEvent::Event(SourceEvent::SplitFinished { split: 1 }), 0),
+        ["watermark max", "drained"]
+    );
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::End), 0), NOTHING, "it ends once");
+    assert!(reader.reader.is_ended());
+    assert_eq!(Scenario::new(vec![finished], None).start(), ["watermark max", "drained"]);
+    assert_eq!(Scenario::new(vec![], None).start(), ["watermark max", "drained"], "a subtask without splits");
+}
+
+#[test]
+fn rows_that_wait_leave_before_the_end() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    let event =
+        SourceEvent::Rows { split: 0, rows: rows(&[(0, 1)]), ops: None, next_offset: 1, event_time_max_ms: None };
+    assert_eq!(reader.found(ReaderEvent::Event(event), 0), NOTHING);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::End), 0), ["rows [1]", "watermark max", "drained"]);
+}
+
+#[test]
+fn a_split_without_rows_turns_idle_and_back() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], Some(100));
+    assert_eq!(reader.rows(0, &[70], 50), ["rows [70]"]);
+    assert_eq!(reader.reader.deadline(), Some(reader.at(100)));
+    assert_eq!(reader.timer(100), ["watermark 60"], "the silent split is left out");
+    assert_eq!(reader.reader.deadline(), Some(reader.at(150)));
+    assert_eq!(reader.timer(150), ["idle"]);
+    assert_eq!(reader.reader.deadline(), None);
+    assert_eq!(reader.rows(1, &[20], 160), ["rows [20]", "watermark 60"], "active again, event time stands");
+    assert_eq!(reader.rows(1, &[200], 170), ["rows [200]", "watermark 190"]);
+}
+
+#[test]
+fn a_split_that_wakes_before_its_first_row_says_so() {
+    let mut reader = Scenario::new(vec![at_start("a")], Some(100));
+    assert_eq!(reader.timer(100), ["idle"]);
+    assert_eq!(reader.found(backlog(0, false), 110), ["watermark min"], "whoever reads its rows waits for them again");
+    assert_eq!(reader.rows(0, &[70], 120), ["rows [70]", "watermark 60"]);
+}
+
+#[test]
+fn event_time_at_idleness_does_not_depend_on_which_split_was_the_last() {
+    let times = [100, 50];
+    for order in [[0, 1], [1, 0]] {
+        let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], Some(100));
+        for (split, at_ms) in order.into_iter().zip([0, 10]) {
+            reader.rows(split, &[times[split]], at_ms);
+        }
+        let seen = [reader.timer(100), reader.timer(110)].concat();
+        assert_eq!(seen, ["watermark 90", "idle"], "split {} was the last", order[1]);
+    }
+}
+
+#[test]
+fn a_split_with_something_left_to_read_is_not_idle_however_long_it_brings_nothing() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b")], Some(100));
+    assert_eq!(reader.rows(0, &[1200], 0), ["rows [1200]"]);
+    assert_eq!(reader.rows(1, &[1100], 0), ["rows [1100]", "watermark 1090"]);
+    assert_eq!(reader.found(backlog(1, false), 0), NOTHING);
+    assert_eq!(reader.timer(100), NOTHING, "only the other one is idle");
+    assert_eq!(reader.reader.deadline(), None);
+    assert_eq!(reader.timer(4000), NOTHING);
+    assert_eq!(reader.rows(1, &[1150], 5000), ["rows [1150]", "watermark 1140"], "nothing of it is late");
+    assert_eq!(reader.found(backlog(1, true), 5020), NOTHING);
+    assert_eq!(reader.reader.deadline(), Some(reader.at(5120)), "it has to stay at its end for the timeout");
+    assert_eq!(reader.timer(5120), ["watermark 1190", "idle"]);
+    assert_eq!(reader.found(backlog(0, false), 6000), ["watermark 1190"], "active again before its rows come");
+}
+
+#[test]
+fn a_split_turns_idle_however_often_the_connection_to_it_is_lost() {
+    let mut reader = Scenario::new(vec![at_start("a")], Some(100));
+    assert_eq!(reader.rows(0, &[70], 0), ["rows [70]", "watermark 60"]);
+    for lost_at in [40, 80] {
+        assert_eq!(reader.found(backlog(0, false), lost_at), NOTHING);
+        assert_eq!(reader.found(backlog(0, true), lost_at + 10), NOTHING);
+    }
+    assert_eq!(reader.reader.deadline(), Some(reader.at(120)), "the time without the connection does not count");
+    assert_eq!(reader.timer(120), ["idle"]);
+    assert_eq!(reader.found(backlog(0, false), 130), ["watermark 60"]);
+    assert_eq!(reader.found(backlog(0, true), 5000), NOTHING);
+    assert_eq!(reader.timer(5000), ["idle"], "it was before");
+}
+
+#[test]
+fn time_without_room_downstream_is_no_idleness() {
+    let mut reader = Scenario::new(vec![at_start("a")], Some(100));
+    reader.reader.resume_after(Duration::from_millis(80));
+    assert_eq!(reader.reader.deadline(), Some(reader.at(180)));
+    assert_eq!(reader.timer(179), NOTHING);
+    assert_eq!(reader.timer(180), ["idle"]);
+}
+
+#[test]
+fn a_connector_that_knows_event_time_advances_it_without_rows() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    let none = rows(&[]);
+    let event = SourceEvent::Rows { split: 0, rows: none, ops: None, next_offset: 50, event_time_max_ms: Some(1000) };
+    assert_eq!(reader.found(ReaderEvent::Event(event), 0), ["watermark 990"]);
+    assert_eq!(reader.reader.positions()[0].offset, 50);
+}
+
+#[test]
+fn a_split_that_was_not_given_is_an_error() {
+    let mut reader = Scenario::new(vec![at_start("a")], None);
+    let now = reader.at(0);
+    let event = ReaderEvent::Event(SourceEvent::SplitFinished { split: 1 });
+    assert!(reader.reader.on_found(event, now, &mut reader.work).is_err());
+}
+
+#[test]
+fn a_table_that_may_get_splits_has_no_end_and_event_time_waits_for_what_is_in_new_ones() {
+    let finished = |split| ReaderEvent::Event(SourceEvent::SplitFinished { split });
+    let mut reader = Scenario::open(Vec::new());
+    assert_eq!(reader.start(), ["idle"]);
+    assert_eq!(reader.add("a", false), ["watermark min"], "it reads again");
+    assert_eq!(reader.rows(0, &[100], 0), ["rows [100]", "watermark 90"]);
+    assert_eq!(reader.found(finished(0), 0), ["idle"]);
+    assert_eq!(reader.found(ReaderEvent::Event(SourceEvent::End), 0), NOTHING);
+    assert!(!reader.reader.is_ended());
+    // Held ones are waited for, are part of every snapshot, and are not read.
+    assert_eq!(reader.add("b", true), ["watermark 90"]);
+    assert_eq!(reader.reader.positions().len(), 2);
+    assert_eq!(reader.add("b", false), NOTHING);
+    assert_eq!(reader.add("b", false), NOTHING, "it is no news");
+    reader.offsets.truncate(2);
+    assert_eq!(reader.add("c", false), NOTHING);
+    assert_eq!(reader.rows(1, &[500], 0), ["rows [500]"], "there may be something in the other one");
+    // Nothing is: nobody waits for it, until there is.
+    assert_eq!(reader.found(backlog(2, true), 0), ["watermark 490"]);
+    assert_eq!(reader.found(backlog(2, false), 0), NOTHING);
+    assert_eq!(reader.rows(1, &[900], 0), ["rows [900]"]);
+    assert_eq!(reader.rows(2, &[700], 0), ["rows [700]", "watermark 690"]);
+}
+
+#[test]
+fn an_empty_split_that_came_to_others_holds_nothing_up_in_the_next_attempt_either() {
+    let mut reader = Scenario::open(vec![at_start("a"), at_start("b").joining()]);
+    assert_eq!(reader.start(), NOTHING);
+    assert_eq!(reader.found(backlog(1, true), 0), NOTHING);
+    assert_eq!(reader.rows(0, &[100], 0), ["rows [100]", "watermark 90"]);
+}
+
+#[test]
+fn a_split_is_named_as_silent_while_event_time_waits_for_it_in_vain() {
+    let mut reader = Scenario::new(vec![at_start("a"), at_start("b"), at_start("c")], Some(60_000));
+    let metrics = SubtaskMetrics::default();
+    let silent = |reader: &mut Scenario, at_ms| {
+        reader.reader.report(&metrics);
+        let named = metrics.splits.noteworthy(reader.at(at_ms));
+        named.iter().map(|split| format!("{} {}", split.split, split.silent_ms.unwrap())).collect::<Vec<_>>()
+    };
+    assert_eq!(silent(&mut reader, 9_999), NOTHING);
+    reader.rows(0, &[100], 15_000);
+    reader.found(backlog(2, false), 15_000);
+    assert_eq!(silent(&mut reader, 20_000), ["b 20000"]);
+    assert_eq!(silent(&mut reader, 30_000), ["b 30000", "a 15000"]);
+    reader.timer(60_000);
+    assert_eq!(silent(&mut reader, 60_000), ["a 45000"]);
+}

@@ -1,0 +1,107 @@
+//! Places for what clients make a server hold: connections, or bytes of requests.
+//!
+//! Invariant: one origin cannot take all places, so that it keeps out nobody but itself.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::peer::Peer;
+
+/// So many in all, and of one origin; clones share them.
+#[derive(Clone, Debug)]
+pub(crate) struct OriginLimits {
+    total_max: usize,
+    origin_max: usize,
+    taken: Arc<Mutex<Taken>>,
+}
+
+#[derive(Debug, Default)]
+struct Taken {
+    total: usize,
+    by_origin: HashMap<Origin, usize>,
+}
+
+/// Where clients are counted together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Origin {
+    /// A user of this machine, who has all addresses of loopback to choose from.
+    Local(Option<u32>),
+    Remote(IpAddr),
+}
+
+impl Origin {
+    pub(crate) fn of(peer: &Peer) -> Self {
+        if peer.is_loopback() { Self::Local(peer.os_user) } else { Self::Remote(peer.address.ip()) }
+    }
+}
+
+/// Some places, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct OriginPermit {
+    origin: Origin,
+    count: usize,
+    places: OriginLimits,
+}
+
+impl OriginLimits {
+    pub(crate) fn new(total_max: usize, origin_max: usize) -> Self {
+        Self { total_max, origin_max, taken: Arc::default() }
+    }
+
+    /// So many places for this peer, if it may have them.
+    pub(crate) fn take(&self, peer: &Peer, count: usize) -> Option<OriginPermit> {
+        let mut place = OriginPermit { origin: Origin::of(peer), count: 0, places: self.clone() };
+        place.grow(count).then_some(place)
+    }
+}
+
+impl OriginPermit {
+    /// Takes more, if its origin may have them.
+    pub(crate) fn grow(&mut self, more: usize) -> bool {
+        let OriginLimits { total_max, origin_max, taken } = &self.places;
+        let mut taken = taken.lock();
+        let held = taken.by_origin.get(&self.origin).copied().unwrap_or(0) + more;
+        let has_room = taken.total + more <= *total_max && held <= *origin_max;
+        if has_room {
+            taken.total += more;
+            taken.by_origin.insert(self.origin, held);
+            self.count += more;
+        }
+        has_room
+    }
+}
+
+impl Drop for OriginPermit {
+    fn drop(&mut self) {
+        let mut taken = self.places.taken.lock();
+        taken.total -= self.count;
+        match taken.by_origin.get_mut(&self.origin) {
+            Some(held) if *held > self.count => *held -= self.count,
+            _ => _ = taken.by_origin.remove(&self.origin),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_that_has_all_it_may_keeps_out_nobody_else() {
+        let places = OriginLimits::new(4, 2);
+        let take = |address: &str, os_user| {
+            places.take(&Peer { address: address.parse().unwrap(), secured: true, tls: false, node: None, os_user }, 1)
+        };
+        let mut held = vec![take("127.0.0.1:1", Some(7)).unwrap(), take("127.0.0.2:1", Some(7)).unwrap()];
+        assert!(take("127.0.0.3:1", Some(7)).is_none());
+        held.extend([take("127.0.0.1:2", Some(8)).unwrap(), take("192.0.2.1:1", None).unwrap()]);
+        assert!(take("192.0.2.2:1", None).is_none(), "all are taken");
+        held.swap_remove(0);
+        assert!(take("127.0.0.3:1", Some(7)).is_some());
+        drop(held);
+        assert!(places.taken.lock().by_origin.is_empty());
+    }
+}

@@ -1,0 +1,189 @@
+//! What a secured server asks of an HTTP request beside a login, and who may look at its metrics.
+//!
+//! A browser on the server's machine is a local admin, whichever page it shows. Invariant: no page reads or changes anything by that: it
+//! cannot choose the `Host` of a request, nor leave out its `Origin`.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Method};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use weir_net::Peer;
+use weir_types::access::Secret;
+use weir_types::{Code, Error, Result};
+
+use super::HttpError;
+
+/// What a server's section `[http]` says about its callers.
+#[derive(Clone, Debug, Default)]
+pub struct RequestCheck {
+    /// Names that it is called by, beside addresses, `localhost` and the name of its machine.
+    pub hosts: Vec<String>,
+    /// A file with a token that is good for metrics, and for nothing else.
+    pub metrics_token_file: Option<PathBuf>,
+}
+
+impl RequestCheck {
+    /// Refuses what a page in a browser may have sent.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED`.
+    pub fn check(&self, peer: &Peer, method: &Method, headers: &HeaderMap) -> Result<()> {
+        let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let refused = |why: String, hint: &str| Err(Error::new(Code::PermissionDenied, why).with_hint(hint));
+        let is_by_kernel = peer.is_local_admin() && !headers.contains_key(AUTHORIZATION);
+        if !peer.secured || (method.is_safe() && !is_by_kernel) {
+            return Ok(());
+        }
+        let host = text(HOST);
+        if let Some(host) = host.filter(|host| !self.is_own(host)) {
+            return refused(format!("this server is not known as {host:?}"), "Add the name to http.hosts.");
+        }
+        let is_known =
+            |origin: &str| origin.split_once("://").is_some_and(|(_, of)| Some(of) == host || self.is_listed(of));
+        if let Some(origin) = text(ORIGIN).filter(|origin| !is_known(origin)) {
+            return refused(format!("pages of {origin:?} may not call this server"), "Add their host to http.hosts.");
+        }
+        let kind = text(CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
+        // Scripts say what `curl -d` does, or nothing.
+        let is_script = is_by_kernel && !headers.contains_key(ORIGIN) && !headers.contains_key("sec-fetch-site");
+        if method.is_safe() || is_script || kind.trim().eq_ignore_ascii_case("application/json") {
+            return Ok(());
+        }
+        refused("a request that changes something must be JSON".to_owned(), "Send `Content-Type: application/json`.")
+    }
+
+    /// Routes that show all namespaces, for local admins, nodes, and who has the token for metrics.
+    pub fn for_monitors(&self, routes: Router) -> Router {
+        routes.route_layer(from_fn_with_state(Arc::new(self.clone()), monitors))
+    }
+
+    /// Whether a name is one that nobody else can let point here.
+    fn is_own(&self, host: &str) -> bool {
+        let is_own = |name: &str| {
+            let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
+            name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+                || [machine.as_str(), "localhost"].iter().any(|own| name.eq_ignore_ascii_case(own))
+        };
+        host.parse::<Authority>().is_ok_and(|host| is_own(host.host())) || self.is_listed(host)
+    }
+
+    fn is_listed(&self, host: &str) -> bool {
+        host.parse::<Authority>()
+            .is_ok_and(|host| self.hosts.iter().any(|known| known.eq_ignore_ascii_case(host.host())))
+    }
+
+    async fn is_for_metrics(&self, token: Option<Secret>) -> bool {
+        let (Some(token), Some(file)) = (token, &self.metrics_token_file) else { return false };
+        let kept = tokio::fs::read_to_string(file).await.inspect_err(|error| {
+            tracing::debug!(file = %file.display(), %error, "could not read the token for metrics");
+        });
+        let kept = kept.unwrap_or_default();
+        let (given, kept) = (token.reveal().as_bytes(), kept.trim().as_bytes());
+        // In a time that does not tell how much of it is right.
+        let differs =
+            given.iter().zip(kept).fold(0, |differs, (one, other)| std::hint::black_box(differs | (one ^ other)));
+        !kept.is_empty() && given.len() == kept.len() && differs == 0
+    }
+}
+
+/// Whether somebody may know more of a server than that it is there.
+pub(super) fn is_insider(peer: &Peer) -> bool {
+    !peer.secured || peer.node.is_some() || peer.is_local_admin()
+}
+
+async fn monitors(
+    State(request_check): State<Arc<RequestCheck>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    let (head, body) = request.into_parts();
+    let peer = Peer::of(&head.extensions)?;
+    request_check.check(peer, &head.method, &head.headers)?;
+    // One that sends a token has not been screened as a page.
+    let is_inside = is_insider(peer) && (!peer.secured || !head.headers.contains_key(AUTHORIZATION));
+    if !is_inside && !request_check.is_for_metrics(bearer(peer, &head.headers)?).await {
+        return Err(HttpError(Error::new(Code::Unauthenticated, "this takes the token in http.metrics_token_file")));
+    }
+    Ok(next.run(Request::from_parts(head, body)).await)
+}
+
+/// The token of a request, if it has one.
+///
+/// # Errors
+/// `UNAUTHENTICATED` for another kind of login, and for a token that others may have read on its way.
+pub fn bearer(peer: &Peer, headers: &HeaderMap) -> Result<Option<Secret>> {
+    let Some(value) = headers.get(AUTHORIZATION) else { return Ok(None) };
+    let refused = |why: &str, hint: &str| Error::new(Code::Unauthenticated, why).with_hint(hint);
+    if !peer.tls && !peer.is_loopback() {
+        return Err(refused(
+            "a token is taken over TLS only",
+            "Use TLS, and have this token revoked: it has travelled in the clear.",
+        ));
+    }
+    let token = value.to_str().ok().and_then(|value| value.split_once(' '));
+    let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let (_, token) =
+        token.ok_or_else(|| refused("the login is no bearer token", "Send `Authorization: Bearer TOKEN`."))?;
+    Ok(Some(Secret::new(token.trim())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn local_admin() -> Peer {
+        Peer { address: "127.0.0.1:9".parse().unwrap(), secured: true, tls: false, node: None, os_user: Some(0) }
+    }
+
+    fn headers(lines: &[&'static str]) -> HeaderMap {
+        let header = |(name, value): (&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
+        lines.iter().map(|line| header(line.split_once(": ").unwrap())).collect()
+    }
+
+    #[test]
+    fn scripts_get_through_as_they_are_and_pages_of_others_do_not() {
+        let request_check = RequestCheck { hosts: vec!["weir.example".to_owned()], ..RequestCheck::default() };
+        let (json, form) =
+            ("content-type: application/json; charset=utf-8", "content-type: application/x-www-form-urlencoded");
+        let (here, token) = ("host: 127.0.0.1:6125", "authorization: Bearer t");
+        for (method, lines, passes) in [
+            (Method::POST, &[here][..], true),
+            (Method::POST, &["host: localhost:6125", form], true),
+            (Method::POST, &["host: [::1]:6125", json, "origin: http://[::1]:6125"], true),
+            (Method::POST, &["host: weir.example", json, token], true),
+            (Method::POST, &[here, json, "origin: https://weir.example"], true),
+            (Method::GET, &["host: other.example", token], true),
+            (Method::GET, &["host: other.example:6125"], false),
+            (Method::POST, &["host: other.example", json, token], false),
+            (Method::POST, &[here, form, token], false),
+            (Method::POST, &[here, json, "origin: http://127.0.0.1:8080"], false),
+            (Method::POST, &[here, json, "origin: null"], false),
+            (Method::POST, &[here, form, "origin: http://127.0.0.1:6125"], false),
+            (Method::POST, &[here, form, "sec-fetch-site: cross-site"], false),
+        ] {
+            assert_eq!(
+                request_check.check(&local_admin(), &method, &headers(lines)).is_ok(),
+                passes,
+                "{method} {lines:?}"
+            );
+            request_check.check(&Peer { secured: false, ..local_admin() }, &method, &headers(lines)).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_token_counts_over_tls_and_loopback_only() {
+        let afar = Peer { address: "192.0.2.1:9".parse().unwrap(), os_user: None, ..local_admin() };
+        let token = |peer: &Peer, line| bearer(peer, &headers(&[line])).map_err(|error| error.code);
+        assert_eq!(token(&local_admin(), "authorization: bearer t"), Ok(Some(Secret::new("t"))));
+        assert_eq!(token(&Peer { tls: true, ..afar.clone() }, "authorization: Bearer t"), Ok(Some(Secret::new("t"))));
+        assert_eq!(token(&afar, "authorization: Bearer t"), Err(Code::Unauthenticated));
+        assert_eq!(token(&local_admin(), "authorization: Basic dDp0"), Err(Code::Unauthenticated));
+    }
+}

@@ -1,0 +1,20 @@
+//! Tests of the planner through its public interface: scripts in, job graphs and errors out.
+
+#[cfg(test)]
+mod costs;
+#[cfg(test)]
+mod errors;
+#[cfg(test)]
+mod expressions;
+#[cfg(test)]
+mod joins;
+#[cfg(test)]
+mod plans;
+#[cfg(test)]
+mod ranks;
+#[cfg(test)]
+mod scripts;
+#[cfg(test)]
+mod uids;
+#[cfg(test)]
+mod windows;

@@ -1,0 +1,161 @@
+//! What somebody's job may touch: streams, reader groups, files, secrets and snapshots.
+//!
+//! Invariant: a job is held against this before anything that it names is opened or asked about, so that no error tells what is there.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use weir_access::Caller;
+use weir_connector_control::bounds::{self, Bounds};
+use weir_connector_control::secrets;
+use weir_coordination::metadata::State;
+use weir_coordination::restore::Restoring;
+use weir_store_client::StoreClient;
+use weir_types::access::Role;
+use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, TableRows};
+use weir_types::ids::GroupName;
+use weir_types::quota::or_default;
+use weir_types::restore::ClaimMode;
+use weir_types::stream::StreamName;
+use weir_types::{Code, Error, Result, location};
+
+use crate::config::AccessConfig;
+use crate::snapshots::storage::blocking;
+
+/// See the module's documentation.
+#[derive(Clone, Debug)]
+pub(crate) struct AccessScope {
+    caller: Arc<Caller>,
+    namespace: String,
+    bounds: Bounds,
+    secrets_dir: Option<PathBuf>,
+}
+
+impl AccessScope {
+    pub(super) fn new(config: &AccessConfig, caller: Arc<Caller>, namespace: &str) -> Self {
+        let namespace = or_default(namespace.to_owned());
+        Self { caller, bounds: config.bounds(&namespace), secrets_dir: config.secrets_dir.clone(), namespace }
+    }
+
+    /// Holds the directory of a snapshot against the roots, and lets it name the place itself, by no link.
+    pub(super) async fn directory(&self, directory: &mut String) -> Result<()> {
+        if !self.is_bounded()? {
+            return Ok(());
+        }
+        let (bounds, path) = (self.bounds.clone(), PathBuf::from(location::path(directory)?));
+        *directory = blocking(move || bounds.resolve_with_files(&path)).await?.display().to_string();
+        Ok(())
+    }
+
+    /// Checks the tables of a new job, and tells them their roots and where their secrets are: each process that opens something for
+    /// them looks again.
+    pub(crate) async fn confine(&self, graph: &mut JobGraph) -> Result<()> {
+        let mut with_paths = Vec::new();
+        for operator in &mut graph.operators {
+            let table = match &mut operator.spec {
+                OperatorSpec::Source(source) => &mut source.connector,
+                OperatorSpec::LookupJoin(join) => &mut join.table.connector,
+                OperatorSpec::Sink(sink) => &mut sink.connector,
+                _ => continue,
+            };
+            if !self.caller.rights.is_admin() {
+                stream(table)?.map_or(Ok(()), |stream| self.check_stream(&stream))?;
+                self.check_secrets(table)?;
+            }
+            secrets::place(table, &self.namespace, self.secrets_dir.as_deref().and_then(Path::to_str));
+            if bounds::paths(table).next().is_some() && self.is_bounded()? {
+                self.bounds.impose(table);
+                with_paths.push(table.clone());
+            }
+        }
+        if with_paths.is_empty() {
+            return Ok(());
+        }
+        blocking(move || with_paths.iter().try_for_each(bounds::check)).await
+    }
+
+    /// About how many rows tables have, of those that may be read: the order of joins would tell of others.
+    pub(crate) async fn sizes(&self, store: &StoreClient, tables: &BTreeMap<String, ConnectorSpec>) -> TableRows {
+        let may_be_read = |(_, table): &(&String, &ConnectorSpec)| match stream(table) {
+            Ok(Some(stream)) => self.caller.rights.is_admin() || self.check_stream(&stream).is_ok(),
+            Ok(None) => self.is_bounded().is_ok(),
+            Err(_) => false,
+        };
+        let tables: Vec<_> = tables.iter().filter(may_be_read).collect();
+        weir_connector_control::sizes(store, &tables, &self.bounds).await
+    }
+
+    /// Reader groups that a job names lie where their streams do.
+    pub(crate) async fn check_groups(&self, store: &StoreClient, graph: &JobGraph) -> Result<()> {
+        let tables =
+            tables(graph).filter(|(table, _)| table.kind.descriptor().in_store && !self.caller.rights.is_admin());
+        let names: Vec<&str> = tables.filter_map(|(table, _)| table.text("group")).collect();
+        for name in names {
+            match store.describe_group(&GroupName::new(name)?).await {
+                Ok(group) if self.check_stream(&group.stream).is_err() => {
+                    let error = Error::new(Code::GroupInUse, format!("the name of reader group {name} is taken"));
+                    return Err(error.with_hint("Choose another name, or leave 'group' out."));
+                }
+                Err(error) if error.code != Code::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// A directory may have turned out to be a snapshot of the catalogue; and a job that claims one deletes it.
+    pub(crate) fn check_restore(&self, state: &State, restoring: &Restoring) -> Result<()> {
+        let entry = restoring.record.snapshot.as_ref().and_then(|snapshot| state.snapshots.get(snapshot));
+        let Some(entry) = entry else { return Ok(()) };
+        if !self.caller.rights.has(Role::Developer, &entry.namespace) {
+            return Err(self.caller.denied("the snapshot is one of another namespace".to_owned()));
+        }
+        match restoring.record.claim {
+            ClaimMode::Claim => {
+                self.caller.check_own(&format!("snapshot {}, which is claimed,", entry.id), Some(&entry.owner))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether paths have roots here.
+    fn is_bounded(&self) -> Result<bool> {
+        if self.bounds.is_everywhere() {
+            let what = format!("naming a path in namespace {}, which has no roots,", self.namespace);
+            let hint = "An admin can give it directories with access.roots.";
+            self.caller.check_admin(&what).map_err(|error| error.with_hint(hint))?;
+        }
+        Ok(!self.bounds.is_everywhere())
+    }
+
+    fn check_stream(&self, stream: &StreamName) -> Result<()> {
+        let (role, namespace) = (Role::Developer, stream.scope());
+        if self.caller.rights.has(role, namespace) {
+            return Ok(());
+        }
+        Err(self.caller.denied(format!("stream {stream} takes the role {role} in namespace {namespace}")))
+    }
+
+    /// Whoever names any variable or file can have it sent to a server of their own.
+    fn check_secrets(&self, table: &ConnectorSpec) -> Result<()> {
+        let Some(key) = secrets::anywhere(table) else { return Ok(()) };
+        let checked = self.caller.check_admin(&format!("naming a variable or a file in option '{key}'"));
+        checked.map_err(|error| error.with_hint("Write 'secret:NAME' for a secret of the job's namespace."))
+    }
+}
+
+/// The tables of a job, and whether each is written.
+pub(super) fn tables(graph: &JobGraph) -> impl Iterator<Item = (&ConnectorSpec, bool)> {
+    graph.operators.iter().filter_map(|operator| match &operator.spec {
+        OperatorSpec::Source(source) => Some((&source.connector, false)),
+        OperatorSpec::LookupJoin(join) => Some((&join.table.connector, false)),
+        OperatorSpec::Sink(sink) => Some((&sink.connector, true)),
+        _ => None,
+    })
+}
+
+/// The stream of a table, if it is one of the store.
+pub(super) fn stream(table: &ConnectorSpec) -> Result<Option<StreamName>> {
+    table.kind.descriptor().in_store.then(|| table.required("stream")?.parse()).transpose()
+}
