@@ -105,7 +105,7 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
     let mut tried = 0;
     loop {
         let Some(address) = known.front().cloned() else {
-            return Err(Error::invalid("no address of a JobManager").with_hint("Write HOST:PORT."));
+            return Err(Error::invalid("no JobManager address was given").with_hint("Write HOST:PORT."));
         };
         let error = match leader_at(&address, !one).await {
             Ok(jobmanager) => return Ok(jobmanager),
@@ -139,7 +139,8 @@ async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
         Ok(channel) => channel,
         Err(error) if Dial::is_distrust(&error) => return Err(error),
         Err(error) => {
-            let hint = "Start a local cluster with `weir cluster start`, or name another with --jobmanager HOST:PORT.";
+            let hint =
+                "Start a local cluster with `weir cluster start`, or specify another with --jobmanager HOST:PORT.";
             return Err(Error { message: format!("no JobManager answers at {address}"), ..error }.with_hint(hint));
         }
     };
@@ -147,7 +148,7 @@ async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
     let greeting = tokio::time::timeout(PROBE_TIMEOUT, jobmanager.cluster_status(pb::ClusterStatusRequest {})).await;
     if others && greeting.is_err() {
         return Err(Error::unavailable(format!("the JobManager at {address} does not answer"))
-            .with_detail(format!("nothing came within {} ms", PROBE_TIMEOUT.as_millis()))
+            .with_detail(format!("no response within {} ms", PROBE_TIMEOUT.as_millis()))
             .with_hint("`weir cluster members list` shows which JobManagers are active."));
     }
     if let Ok(Err(status)) = greeting {
@@ -158,7 +159,7 @@ async fn leader_at(address: &str, others: bool) -> Result<JobManager> {
         if status.details().is_empty()
             && let Some(other) = who_answers(address).await
         {
-            return Err(Error::unavailable(format!("what answers at {address} is no JobManager but {other}"))
+            return Err(Error::unavailable(format!("the server at {address} is not a JobManager but {other}"))
                 .with_hint(
                     "Give the address of the JobManager's API with --jobmanager; `weir cluster status` shows it.",
                 ));
@@ -212,8 +213,11 @@ where
         if !was_sent || once.is_users {
             return error;
         }
-        let hint =
-            format!("It may have been done. Repeat the command with --request-id {}: that does it once.", once.id);
+        let hint = format!(
+            "The request may have succeeded. Repeat the command with --request-id {}: it will take effect \
+                 only once.",
+            once.id
+        );
         Error { code: Code::Io, ..error }.with_hint(hint)
     })
 }
@@ -335,7 +339,7 @@ pub(crate) async fn store(global: &Global) -> Result<StoreClient> {
     let silent = |why: String| {
         Error::unavailable(format!("no stream store answers at {address}"))
             .with_detail(why)
-            .with_hint("Start a local cluster with `weir cluster start`, or name another with --store HOST:PORT.")
+            .with_hint("Start a local cluster with `weir cluster start`, or specify another with --store HOST:PORT.")
     };
     // One that has just been started answers late; where nobody listens, there is nothing to wait for.
     let listens = tokio::time::timeout(STORE_PATIENCE, weir_net::connect_plain(host_port(&address))).await;

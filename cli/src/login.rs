@@ -70,7 +70,8 @@ pub(crate) fn find(global: &Global) -> Result<Login> {
 /// # Errors
 /// As [`find`].
 pub(crate) fn keep(jobmanager: &str, login: Option<Saved>) -> Result<Option<PathBuf>> {
-    let file = file().ok_or_else(|| Error::invalid("neither HOME nor XDG_CONFIG_HOME says where to keep a token"))?;
+    let file =
+        file().ok_or_else(|| Error::invalid("cannot store the token: neither HOME nor XDG_CONFIG_HOME is set"))?;
     let mut all = saved()?;
     let count = all.len();
     all.retain(|saved| !overlap(&saved.jobmanager, jobmanager));
@@ -105,8 +106,14 @@ fn read_private(path: &Path) -> Result<String> {
     let failed = |error: std::io::Error| Error::io(format!("could not read the token in {}", path.display()), &error);
     let file = std::fs::File::open(path).map_err(failed)?;
     if file.metadata().map_err(failed)?.permissions().mode() & 0o077 != 0 {
-        return Err(Error::new(Code::FailedPrecondition, format!("others can read the token in {}", path.display()))
-            .with_hint(format!("Run `chmod 600 {}`, and have it revoked if they may have.", path.display())));
+        return Err(Error::new(
+            Code::FailedPrecondition,
+            format!("other users can read the token in {}", path.display()),
+        )
+        .with_hint(format!(
+            "Run `chmod 600 {}`, and have the token revoked if it may have been read.",
+            path.display()
+        )));
     }
     let mut text = String::new();
     file.take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;

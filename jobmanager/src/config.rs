@@ -99,7 +99,7 @@ impl ClusterConfig {
             });
             let fresh = parsed.is_some_and(|(id, address)| addresses.insert(id, address).is_none());
             if !fresh {
-                return Err(Error::invalid(format!("cluster.members has {member:?}"))
+                return Err(Error::invalid(format!("cluster.members has an invalid or duplicate entry {member:?}"))
                     .with_hint("Write each member once, as ID=HOST:PORT."));
             }
         }
@@ -118,7 +118,7 @@ impl ClusterConfig {
             Some(address) => Ok(address),
             None if bound.ip().is_unspecified() && (self.join || !listed.is_empty()) => {
                 Err(Error::invalid(format!("other JobManagers cannot connect to {bound}"))
-                    .with_hint("Set cluster.address to HOST:PORT as the other machines reach this one."))
+                    .with_hint("Set cluster.address to the HOST:PORT at which other machines reach this one."))
             }
             None => Ok(bound.to_string()),
         }
@@ -298,15 +298,17 @@ impl weir_service::config::Config for Config {
             )));
         }
         if !join && !members.is_empty() && !members.contains_key(member) {
-            return Err(Error::invalid(format!("cluster.members lacks this JobManager, {member}")));
+            return Err(Error::invalid(format!("cluster.members does not include this JobManager, {member}")));
         }
         if !join && !members.is_empty() && ![1, 3, 5].contains(&members.len()) {
             return Err(Error::invalid(format!("cluster.members has {} members", members.len()))
-                .with_hint("Found a cluster with one, three or five: an even number bears no more losses."));
+                .with_hint("Use 1, 3 or 5 JobManagers: an even number adds no fault tolerance."));
         }
         if (*join || members.len() > 1) && self.snapshots.checkpoint_dir.is_none() {
-            return Err(Error::invalid("several JobManagers need snapshots.checkpoint_dir")
-                .with_hint("Name a directory that all JobManagers and TaskManagers reach, with --checkpoint-root."));
+            return Err(Error::invalid("several JobManagers need snapshots.checkpoint_dir").with_hint(
+                "Use --checkpoint-root to specify a directory that all JobManagers and TaskManagers can \
+                     access.",
+            ));
         }
         let (checkpoints, savepoints) = self.snapshot_roots()?;
         let keys = [&self.security.certificate, &self.security.key].into_iter().flatten().map(PathBuf::as_path);

@@ -255,7 +255,7 @@ impl LeadershipLoop {
         if led.is_err() && tokio::time::timeout(DEPOSED_TIMEOUT, deposed(&mut status, term)).await.is_err() {
             return led;
         }
-        tracing::info!(%term, "the leadership is over");
+        tracing::info!(%term, "leadership ended");
         Ok(())
     }
 

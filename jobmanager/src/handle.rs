@@ -94,15 +94,17 @@ impl LeaderHandle {
 
 /// The error that says who leads.
 pub(crate) fn not_leader(leader: Option<String>) -> Error {
-    let error = Error::new(Code::NotLeader, "this JobManager does not lead");
+    let error = Error::new(Code::NotLeader, "this JobManager is not the leader");
     match leader {
-        Some(leader) => error.with_detail(leader).with_hint("Ask the one at the address in the detail."),
+        Some(leader) => {
+            error.with_detail(leader).with_hint("Send the request to the leader, whose address is in the detail.")
+        }
         None => error.with_hint("Try again in a moment: a leader is being elected."),
     }
 }
 
 /// The error of requests that a leader did not live to answer.
 pub(crate) fn gone() -> Error {
-    Error::new(Code::NotLeader, "this JobManager no longer leads, or is shutting down")
+    Error::new(Code::NotLeader, "this JobManager is no longer the leader, or is shutting down")
         .with_hint("Try again in a moment, with the same request id.")
 }

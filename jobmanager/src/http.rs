@@ -134,7 +134,7 @@ async fn savepoint(
     body: Bytes,
 ) -> Reply {
     let wrong = |error: serde_json::Error| {
-        HttpError(Error::invalid("the body is not what a savepoint is asked for with").with_detail(error.to_string()))
+        HttpError(Error::invalid("the body is not a valid savepoint request").with_detail(error.to_string()))
     };
     let asked: Savepoint =
         if body.is_empty() { Savepoint::default() } else { serde_json::from_slice(&body).map_err(wrong)? };

@@ -226,7 +226,7 @@ pub(crate) async fn new_job(
         }
     };
     for warning in &planned.warnings {
-        tracing::warn!(request = %request_id, warning, "the planner has a remark");
+        tracing::warn!(request = %request_id, warning, "planner warning");
     }
     // From here on only this store is asked, and so it is for as long as the job lives.
     let home = if graph.has_streams() { store.identity().await? } else { None };
@@ -243,7 +243,7 @@ pub(crate) async fn new_job(
         planned.plan.check()?;
         for state in &planned.plan.dropped {
             let (snapshot, uid) = (&planned.plan.snapshot.id, &state.uid);
-            tracing::warn!(%snapshot, uid, rows = state.rows, "dropping state that no operator takes");
+            tracing::warn!(%snapshot, uid, rows = state.rows, "dropping state that matches no operator");
         }
         source_warnings.extend(planned.plan.sources.iter().flat_map(restore::discarded_position_warnings));
         sources = planned.sources;

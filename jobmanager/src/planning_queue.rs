@@ -62,8 +62,8 @@ impl PlanningQueue {
         let (Ok(own_place), Ok(place)) =
             (own.scripts.clone().try_acquire_owned(), self.all.scripts.clone().try_acquire_owned())
         else {
-            return Err(Error::new(Code::ResourceExhausted, "too many scripts wait to be planned")
-                .with_detail(format!("{OWNER_SCRIPTS_MAX} of one owner may, and {SCRIPTS_MAX} in all"))
+            return Err(Error::new(Code::ResourceExhausted, "too many scripts are waiting to be planned")
+                .with_detail(format!("the limit is {OWNER_SCRIPTS_MAX} per owner and {SCRIPTS_MAX} in total"))
                 .with_hint("Try again in a moment."));
         };
         let planned = async {
@@ -84,12 +84,13 @@ impl PlanningQueue {
                 Ok(planned) => planned,
                 Err(_) => planned.await,
             };
-            planned.unwrap_or_else(|_| Err(Error::internal("planning was broken off")))
+            planned.unwrap_or_else(|_| Err(Error::internal("planning was interrupted")))
         };
         tokio::time::timeout(self.patience, planned).await.unwrap_or_else(|_| {
             Err(Error::new(Code::Timeout, format!("the script was not planned within {} s", self.patience.as_secs()))
                 .with_hint(
-                    "Split it into smaller jobs; if it is small, others keep the planner busy: try again later.",
+                    "Split it into smaller jobs. If it is already small, the planner is busy with other \
+                     scripts: try again later.",
                 ))
         })
     }

@@ -33,7 +33,7 @@ pub(crate) fn next_after(schedule: &Schedule, since: Millis) -> Result<Millis> {
             };
             let cron = parse(expression).map_err(|error| wrong(error.to_string()))?;
             let since = i64::try_from(since.0).ok().and_then(DateTime::<Utc>::from_timestamp_millis);
-            let since = since.ok_or_else(|| wrong("the clock is out of its range".to_owned()))?;
+            let since = since.ok_or_else(|| wrong("the current time is out of range".to_owned()))?;
             let next = cron.find_next_occurrence(&since, false).map_err(|error| wrong(error.to_string()))?;
             Ok(Millis(u64::try_from(next.timestamp_millis()).unwrap_or_default()))
         }

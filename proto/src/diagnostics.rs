@@ -40,7 +40,7 @@ impl Diagnostics for Witness {
         let recall = self.0;
         let recalled = tokio::task::spawn_blocking(move || recall(&snapshot)).await;
         let recalled = recalled.map_err(|error| {
-            to_status(&Error::internal("looking through the log was broken off").with_detail(error.to_string()))
+            to_status(&Error::internal("the log search was interrupted").with_detail(error.to_string()))
         })?;
         Ok(Response::new(recalled.into()))
     }
@@ -53,7 +53,7 @@ impl Diagnostics for Witness {
 pub async fn ask(address: &str, snapshot: &SnapshotId, timeout: Duration) -> Result<Recollection> {
     let dial = Dial::new(Whom::Nodes, address)?;
     let asked = async {
-        let nobody = |error| Error { message: format!("nobody answers at {address}"), ..error };
+        let nobody = |error| Error { message: format!("could not reach {address}"), ..error };
         let channel = dial.connect().await.map_err(nobody)?;
         let request = pb::SnapshotEventsRequest { snapshot: snapshot.to_string() };
         let mut client = DiagnosticsClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);

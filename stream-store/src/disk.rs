@@ -60,7 +60,7 @@ pub(crate) fn io_error(message: impl Into<String>, error: &io::Error) -> Error {
     match Errno::from_io_error(error) {
         Some(Errno::MFILE | Errno::NFILE) => Error::unavailable(message)
             .with_detail(error.to_string())
-            .with_hint("The store has a file open for each partition: allow it more of them (`ulimit -Hn`)."),
+            .with_hint("The store keeps a file open for each partition: raise its open file limit (`ulimit -Hn`)."),
         _ => Error::io(message, error),
     }
 }

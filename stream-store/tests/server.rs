@@ -67,7 +67,7 @@ async fn a_reader_waits_for_its_store_while_another_one_answers_in_its_place() {
     loop {
         let error = reader.next().await.unwrap_err();
         assert_eq!(error.code, Code::Unavailable);
-        if error.message.starts_with("another stream store answers") {
+        if error.message.starts_with("a different stream store is running") {
             break;
         }
     }
@@ -100,8 +100,8 @@ async fn a_store_refuses_whatever_is_meant_for_another_one() {
     assert_eq!(theirs.list_groups(None).await.unwrap_err(), refused);
     assert_eq!(ours.describe_stream(&name()).await.unwrap().ends(), cut(&[(0, 0)]));
     let port = server.stop().await;
-    let message = format!("another stream store answers at {port}");
-    let detail = format!("its id is {here}, that of the store with the streams is theirs");
+    let message = format!("a different stream store is running at {port}");
+    let detail = format!("its id is {here}, but the streams are in the store with id theirs");
     assert_eq!((refused.code, refused.message, refused.detail), (Code::Unavailable, message, Some(detail)));
 
     // That one is lost, and this one stands in for it.

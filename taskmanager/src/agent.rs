@@ -268,7 +268,7 @@ impl Agent {
                 }
             };
             if let Err(error) = self.on_wake(wake, &mut link, &mut tick) {
-                tracing::debug!(%error, "the JobManager was not told");
+                tracing::debug!(%error, "could not notify the JobManager");
                 link = Link::Opening { attempt: Box::pin(pending()), failures: 0 };
             }
         }
@@ -288,8 +288,8 @@ impl Link {
                 biased;
                 command = session.command() => Wake::Command(command),
                 () = sleep_until(*heard + *silence_max) => {
-                    let message = format!("the JobManager at {} is silent", session.address);
-                    let detail = format!("nothing was heard for {} ms", silence_max.as_millis());
+                    let message = format!("the JobManager at {} is not responding", session.address);
+                    let detail = format!("no message was received for {} ms", silence_max.as_millis());
                     Wake::Command(Err(Error::new(Code::Timeout, message).with_detail(detail)))
                 }
             },

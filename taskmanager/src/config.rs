@@ -180,8 +180,10 @@ impl ExchangeConfig {
     pub fn advertise(&self, bound: std::net::SocketAddr) -> Result<String> {
         match &self.advertised_address {
             None if bound.ip().is_unspecified() => {
-                Err(Error::invalid(format!("other TaskManagers cannot connect to {bound}"))
-                    .with_hint("Set exchange.advertised_address to HOST:PORT as the other machines reach this one."))
+                Err(Error::invalid(format!("other TaskManagers cannot connect to {bound}")).with_hint(
+                    "Set exchange.advertised_address to the HOST:PORT at which other machines can reach \
+                         this one.",
+                ))
             }
             None => Ok(bound.to_string()),
             Some(address) => match address.rsplit_once(':') {
@@ -313,10 +315,13 @@ impl weir_service::config::Config for Config {
         }
         if self.jobmanager.addresses.is_empty() {
             return Err(Error::invalid("jobmanager.addresses is empty")
-                .with_hint("Name at least one JobManager, for example --jobmanager 127.0.0.1:6123."));
+                .with_hint("Specify at least one JobManager, for example --jobmanager 127.0.0.1:6123."));
         }
         if self.exchange.window.0 == 0 || self.exchange.window > WINDOW_MAX || self.exchange.channel_bytes.0 == 0 {
-            let message = format!("exchange.window must be between 1 and {WINDOW_MAX}, exchange.channel_bytes above 0");
+            let message = format!(
+                "exchange.window must be between 1 and {WINDOW_MAX}, and exchange.channel_bytes must be greater \
+                 than 0"
+            );
             return Err(Error::invalid(message));
         }
         if self.jobmanager.retry_delay.0 < Duration::from_millis(1) {

@@ -26,7 +26,7 @@ use crate::telemetry::Telemetry;
 use crate::writers::SnapshotWriters;
 
 /// What everybody can do to a TaskManager without certificates.
-const UNSECURED: &str = "put rows into its jobs";
+const UNSECURED: &str = "inject rows into its jobs";
 
 /// Threads for control and network: never more, so that computing keeps the cores.
 const CONTROL_WORKERS: usize = 1;
@@ -63,7 +63,8 @@ pub fn start(args: &Args) -> Result<()> {
     if !is_reachable {
         tracing::warn!(
             jobmanagers = ?config.jobmanager.addresses,
-            "no way to a JobManager is known yet: if others are on other machines, set exchange.advertised_address, or start this one again"
+            "no route to a JobManager yet: if TaskManagers run on other machines, set \
+             exchange.advertised_address or restart this TaskManager"
         );
     }
     let whom = config.id.clone().map_or(Whom::TaskManagers, |id| NodeName::TaskManager(id).into());
@@ -228,7 +229,7 @@ async fn supervise(
 
 fn failure(server: &str, ended: Result<Result<()>, tokio::task::JoinError>) -> Option<Error> {
     match ended {
-        Ok(Ok(())) => Some(Error::internal(format!("the {server} server ended by itself"))),
+        Ok(Ok(())) => Some(Error::internal(format!("the {server} server stopped unexpectedly"))),
         Ok(Err(error)) => Some(error),
         Err(error) => Some(Error::internal(format!("the {server} server failed")).with_detail(error.to_string())),
     }

@@ -20,8 +20,8 @@ impl Fences {
     pub(crate) fn check(&self, job: &JobId, attempt: Attempt) -> Result<()> {
         match self.highest.get(job) {
             Some(highest) if attempt < *highest => {
-                Err(Error::fenced(format!("attempt {attempt} of job {job} is over"))
-                    .with_detail(format!("attempt {highest} has been deployed here since")))
+                Err(Error::fenced(format!("attempt {attempt} of job {job} has been superseded"))
+                    .with_detail(format!("attempt {highest} has since been deployed here")))
             }
             _ => Ok(()),
         }
@@ -31,7 +31,7 @@ impl Fences {
     pub(crate) fn raise_to_new(&mut self, job: &JobId, attempt: Attempt) -> Result<()> {
         match self.highest.get(job) {
             Some(highest) if attempt == *highest => {
-                Err(Error::fenced(format!("attempt {attempt} of job {job} is over"))
+                Err(Error::fenced(format!("attempt {attempt} of job {job} has already ended"))
                     .with_detail("it has run here before"))
             }
             _ => self.raise(job, attempt),

@@ -94,7 +94,7 @@ impl Results {
     async fn broken(&mut self) -> Error {
         match (&mut self.call).await {
             Ok(Err(error)) => error,
-            Ok(Ok(())) => Error::unavailable("the JobManager takes no more rows of the query"),
+            Ok(Ok(())) => Error::unavailable("the JobManager no longer accepts the query's rows"),
             Err(error) => Error::internal("the delivery of a query's rows failed").with_detail(error.to_string()),
         }
     }
@@ -148,7 +148,7 @@ impl Sink for Results {
 /// Brings rows to the JobManager until there are no more.
 async fn deliver(jobmanager: String, deliveries: mpsc::Receiver<pb::Delivery>) -> Result<()> {
     let unreachable = |error| Error {
-        message: format!("could not bring the query's rows to the JobManager at {jobmanager}"),
+        message: format!("could not deliver the query's rows to the JobManager at {jobmanager}"),
         ..error
     };
     let channel = Dial::new(Whom::JobManagers, &jobmanager)?.connect().await.map_err(unreachable)?;

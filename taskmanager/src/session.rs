@@ -75,7 +75,9 @@ async fn find_leader(addresses: Vec<String>, timeout: Duration) -> Result<(Strin
             Err(_) => {}
         }
     }
-    Err(refusal.unwrap_or_else(|| Error::invalid("no address of a JobManager").with_hint("Set jobmanager.addresses.")))
+    Err(refusal.unwrap_or_else(|| {
+        Error::invalid("no JobManager address is configured").with_hint("Set jobmanager.addresses.")
+    }))
 }
 
 /// Connects to a JobManager that leads.
@@ -87,7 +89,7 @@ async fn leads(address: &str, timeout: Duration) -> Result<Channel> {
         Err(status) => match weir_proto::from_status(&status) {
             error if error.code == Code::NotLeader => Err(error),
             error if error.code == Code::Unavailable => {
-                let hint = "Check that weir-jobmanager runs there; this TaskManager goes on trying.";
+                let hint = "Check that weir-jobmanager is running there; this TaskManager keeps retrying.";
                 Err(unreachable(error.clone().with_detail(error.message).with_hint(hint)))
             }
             // Whatever else is wrong there, it says so to the registration.
@@ -107,7 +109,7 @@ async fn register(address: &str, transport: Channel, registration: Registration)
         .max_encoding_message_size(FRAME_BYTES_MAX);
     let (outbox, messages) = mpsc::channel(OUTBOX_MAX);
     let hello = pb::TaskManagerMessage::from(&FromTaskManager::Register(registration));
-    outbox.try_send(hello).map_err(|_| Error::internal("a new session has no room"))?;
+    outbox.try_send(hello).map_err(|_| Error::internal("the send queue of a new session is full"))?;
     let frames = ReceiverStream::new(messages).flat_map(|message| futures::stream::iter(cut(message)));
     let answer = client.session(frames).await;
     let mut inbox = Incoming::new(answer.map_err(|status| weir_proto::from_status(&status))?.into_inner());
@@ -141,10 +143,10 @@ impl Session {
     pub(crate) fn send(&self, message: &FromTaskManager) -> Result<()> {
         self.outbox.try_send(message.into()).map_err(|error| {
             let why = match error {
-                mpsc::error::TrySendError::Full(_) => "it does not take what it is sent",
-                mpsc::error::TrySendError::Closed(_) => "the session is over",
+                mpsc::error::TrySendError::Full(_) => "the send queue is full",
+                mpsc::error::TrySendError::Closed(_) => "the session has ended",
             };
-            Error::unavailable(format!("lost the JobManager at {}", self.address)).with_detail(why)
+            Error::unavailable(format!("lost the connection to the JobManager at {}", self.address)).with_detail(why)
         })
     }
 

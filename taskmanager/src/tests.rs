@@ -335,7 +335,7 @@ async fn a_higher_attempt_replaces_and_lower_ones_and_lower_terms_are_refused() 
     session.command(deploy(&graph, 1, &[&session])).await;
     let refused = session.states(1).await;
     let [(0, 0, 1, Failed(error))] = refused.as_slice() else { panic!("{refused:?}") };
-    assert_eq!((error.code, error.message.as_str()), (Code::Fenced, "attempt 1 of job job is over"));
+    assert_eq!((error.code, error.message.as_str()), (Code::Fenced, "attempt 1 of job job has been superseded"));
 
     // The same again is no new deployment.
     session.command(deploy(&graph, 2, &[&session])).await;

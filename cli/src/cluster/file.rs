@@ -59,8 +59,8 @@ impl ClusterFile {
         match file.try_lock() {
             Ok(()) => Ok(file),
             Err(TryLockError::WouldBlock) => {
-                Err(Error::new(Code::AlreadyExists, format!("a cluster is being started in {} already", dir.display()))
-                    .with_hint("Wait until that has ended, or choose another --dir."))
+                Err(Error::new(Code::AlreadyExists, format!("a cluster is already being started in {}", dir.display()))
+                    .with_hint("Wait for that start to finish, or choose another --dir."))
             }
             Err(TryLockError::Error(error)) => Err(failed(&error)),
         }

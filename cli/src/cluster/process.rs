@@ -142,7 +142,7 @@ impl Started {
             }
             self.check_alive()?;
             if Instant::now() >= deadline {
-                return Err(Error::new(Code::Timeout, "a process of the cluster does not come up")
+                return Err(Error::new(Code::Timeout, "a cluster process did not start in time")
                     .with_detail(format!("see {}", self.output.display())));
             }
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -162,7 +162,7 @@ impl Started {
         let printed = std::fs::read_to_string(&self.output).unwrap_or_default();
         let lines: Vec<&str> = printed.lines().collect();
         let last = lines[lines.len().saturating_sub(8)..].join("\n");
-        Err(Error::new(Code::FailedPrecondition, "a process of the cluster ended at once")
+        Err(Error::new(Code::FailedPrecondition, "a cluster process exited during startup")
             .with_detail(format!("{status}; its output in {} ends with\n{last}", self.output.display())))
     }
 }
@@ -196,7 +196,7 @@ fn find_binary(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let candidates = own.into_iter().chain(std::env::split_paths(&path).map(|dir| dir.join(name)));
     candidates.into_iter().find(|path| path.is_file()).ok_or_else(|| {
-        Error::not_found(format!("the binary {name} is neither beside weir nor on the PATH"))
+        Error::not_found(format!("could not find the binary {name} next to weir or on the PATH"))
             .with_hint("Build all binaries with `cargo build --bins`.")
     })
 }

@@ -42,7 +42,7 @@ pub(crate) async fn start(dir: &Path, args: &StartArgs) -> Result<ClusterFile> {
     let _alone = ClusterFile::lock(&dir)?;
     let left = ClusterFile::read(&dir)?.filter(|file| file.processes.iter().any(|process| process.id.is_running()));
     if left.as_ref().is_some_and(|file| file.processes.iter().all(|process| process.id.is_running())) {
-        return Err(Error::new(Code::AlreadyExists, format!("a cluster runs in {} already", dir.display()))
+        return Err(Error::new(Code::AlreadyExists, format!("a cluster is already running in {}", dir.display()))
             .with_hint("Stop it with `weir cluster stop`, or choose another --dir."));
     }
     let jobmanagers = jobmanagers(&dir, args.jobmanagers)?;
@@ -79,15 +79,18 @@ fn jobmanagers(dir: &Path, wanted: Option<u32>) -> Result<u32> {
     // One that was removed from the group may have left a gap.
     let present = (1..=JOBMANAGERS_MAX).rev().find(is_there).unwrap_or(1);
     if present > 1 && !is_there(&1) {
-        let what = format!("{} is missing, but other JobManagers are there", dir.join(jobmanager_name(1)).display());
+        let what = format!(
+            "{} is missing, but the directories of other JobManagers exist",
+            dir.join(jobmanager_name(1)).display()
+        );
         return Err(Error::new(Code::FailedPrecondition, what)
-            .with_hint("JobManager 1 would found another cluster. Put it back, or choose another --dir."));
+            .with_hint("JobManager 1 would create a new cluster. Restore its directory, or choose another --dir."));
     }
     match wanted {
         Some(wanted) if wanted < present => {
             let what = format!("{} has {present} JobManagers, not {wanted}", dir.display());
             Err(Error::new(Code::FailedPrecondition, what).with_hint(
-                "Leave out --jobmanagers to start them all. If some were removed from the group, delete their \
+                "Omit --jobmanagers to start them all. If some were removed from the group, delete their \
                  directories.",
             ))
         }
@@ -256,7 +259,7 @@ impl Starting<'_> {
         let (process, started) = &mut self.started[launched];
         let addresses = started.addresses(self.deadline).await.map_err(|error| match port {
             0 => error,
-            _ => error.with_hint("If a port is taken, choose others with --port; --port 0 takes any that are free."),
+            _ => error.with_hint("If a port is in use, choose other ports with --port; --port 0 picks free ports."),
         })?;
         process.http = addresses.get("http")?.to_string();
         Ok((addresses.get("rpc")?.to_string(), process.http.clone()))

@@ -40,7 +40,7 @@ impl Stopped {
 pub(crate) async fn stop(dir: &Path) -> Result<Vec<(String, Stopped)>> {
     let Some(file) = ClusterFile::read(dir)? else {
         return Err(Error::not_found(format!("no cluster was started in {}", dir.display()))
-            .with_hint("Name the cluster's directory with --dir."));
+            .with_hint("Specify the cluster's directory with --dir."));
     };
     let stopped = stop_processes(&file.processes).await;
     ClusterFile::remove(dir)?;

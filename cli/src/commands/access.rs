@@ -27,7 +27,7 @@ pub(crate) async fn login(global: &Global) -> Result<()> {
     connect::install_with(ca.as_deref(), Some(&token))?;
     let identity = identity(global).await?;
     if identity.login == "open" {
-        return Err(Error::new(Code::FailedPrecondition, "nobody logs in to this cluster: its security is off"));
+        return Err(Error::new(Code::FailedPrecondition, "this cluster has no authentication: security is disabled"));
     }
     let store = match &global.store {
         Some(store) => store.clone(),
@@ -39,7 +39,7 @@ pub(crate) async fn login(global: &Global) -> Result<()> {
     let jobmanager = connect::jobmanager_address(global)?;
     let saved = login::Saved { jobmanager: jobmanager.clone(), store, ca, token: token.reveal().to_owned() };
     if let Some(file) = login::keep(&jobmanager, Some(saved))? {
-        report::say(&format!("The token is kept in {}.\n", file.display()));
+        report::say(&format!("The token is stored in {}.\n", file.display()));
     }
     show(global, &identity)
 }
@@ -50,10 +50,10 @@ pub(crate) fn logout(global: &Global) -> Result<()> {
     let was_kept = login::keep(&address, None)?.is_some();
     match (global.json, was_kept) {
         (true, _) => output::print_json(&json!({ "logged_out": was_kept })),
-        (false, true) => {
-            output::print(&format!("The token for {address} is forgotten here, and good until it is revoked.\n"))
-        }
-        (false, false) => output::print(&format!("No token is kept for {address}.\n")),
+        (false, true) => output::print(&format!(
+            "The token for {address} was removed locally; it remains valid until it is revoked.\n"
+        )),
+        (false, false) => output::print(&format!("No token is stored for {address}.\n")),
     }
 }
 
@@ -97,7 +97,7 @@ fn typed_token() -> Result<Secret> {
     let line = line.map_err(|error| Error::io("could not read a token", &error))?;
     if line.trim().is_empty() {
         return Err(Error::invalid("there is no token on standard input")
-            .with_hint("An admin makes one with `weir token create`."));
+            .with_hint("An admin can create one with `weir token create`."));
     }
     Ok(Secret::new(line.trim()))
 }
@@ -116,7 +116,7 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
                 shown["token"] = json!(secret.reveal());
                 return output::print_json(&shown);
             }
-            report::say(&format!("Token {} of {} is not shown again.\n", token.id, token.user));
+            report::say(&format!("Token {} of {} will not be shown again.\n", token.id, token.user));
             output::print(&format!("{}\n", secret.reveal()))
         }
         TokenCommand::List { all } => {

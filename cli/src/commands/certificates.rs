@@ -54,7 +54,8 @@ pub(crate) fn run(global: &Global, args: &CertificatesArgs) -> Result<()> {
         text.extend(settings(node).map(|(key, path)| format!("{key} = {path}\n")));
     }
     text += &format!(
-        "\nClients need --ca {}, and a token; the admin's is in {}.\nKeep {} to yourself: it makes nodes.\n",
+        "\nClients need --ca {} and a token; the admin token is in {}.\nKeep {} secret: it can issue node \
+         certificates.\n",
         layout.ca().display(),
         layout.admin_token().display(),
         layout.ca_key().display(),

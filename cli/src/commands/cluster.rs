@@ -22,7 +22,8 @@ pub(crate) async fn run(global: &Global, command: ClusterCommand) -> Result<()> 
                 return output::print_json(&json!(file));
             }
             output::print(&format!(
-                "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nPages at http://{}, logs in {}.\n",
+                "Cluster ready in {:.0?}: JobManager {}, {} TaskManagers, store {}.\nREST API and metrics at \
+                 http://{}, logs in {}.\n",
                 begun.elapsed(),
                 file.jobmanager,
                 args.taskmanagers,
@@ -125,7 +126,8 @@ async fn status(global: &Global) -> Result<()> {
     text += &output::table(&["taskmanager", "address", "free slots", "heartbeat"], &[2, 3], rows);
     for tm in reply.task_managers.iter().filter(|tm| !tm.other_release.is_empty()) {
         text += &format!(
-            "\nTaskManager {} is of another release ({}): it finishes what it runs, and gets no new subtasks.\n",
+            "\nTaskManager {} runs a different release ({}): it finishes its running subtasks and gets no new \
+             ones.\n",
             tm.id, tm.other_release
         );
     }

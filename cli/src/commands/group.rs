@@ -36,7 +36,7 @@ pub(crate) async fn run(global: &Global, command: GroupCommand) -> Result<()> {
             let group = group.parse()?;
             store.delete_group(&group, None, force).await.map_err(|error| match error.code {
                 Code::GroupInUse | Code::FailedPrecondition => {
-                    error.with_hint("If its job or readers are gone for good, delete it with --force.")
+                    error.with_hint("If its job or readers are permanently gone, delete it with --force.")
                 }
                 _ => error,
             })?;

@@ -67,7 +67,7 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
     if let Some(failure) = summary.failure.clone().map(Error::from).filter(|error| error.code == Code::OutputLost) {
         return Err(failure);
     }
-    let unsettled = |wait| format!("the job has ended, but the JobManager still waits for {wait}");
+    let unsettled = |wait| format!("the job has ended, but the JobManager is still waiting for {wait}");
     output::warn(&summary.waiting_for.iter().map(unsettled).collect::<Vec<_>>());
     if global.json {
         return output::print_json(&weir_proto::shapes::job(&summary));
@@ -95,7 +95,7 @@ async fn follow_to_end(global: &Global, summary: &mut pb::JobSummary) -> Result<
 
 fn still_waiting(summary: &pb::JobSummary) -> Error {
     Error::new(Code::Timeout, format!("job {} is still {}", summary.id, show::job_state(summary)))
-        .with_detail(format!("it waits for {}", summary.waiting_for.join("; ")))
+        .with_detail(format!("it is waiting for {}", summary.waiting_for.join("; ")))
         .with_hint(
             "The JobManager keeps trying. `weir cancel --force` ends the job now, and may leave transactions open.",
         )

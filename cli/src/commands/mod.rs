@@ -57,8 +57,10 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             let request = pb::RescaleJobRequest { request_id: once.id.clone(), job, namespace, parallelism };
             rescale::rescale(global, &once, request, detached).await
         }
-        Command::Cancel { with_savepoint: Some(_), .. } => Err(Error::invalid("`weir cancel` takes no savepoint")
-            .with_hint("`weir stop JOB` takes one, and ends the job with it; -p DIR says where.")),
+        Command::Cancel { with_savepoint: Some(_), .. } => {
+            Err(Error::invalid("`weir cancel` does not take a savepoint")
+                .with_hint("Use `weir stop JOB` to stop the job with a savepoint; -p DIR sets its directory."))
+        }
         Command::Cancel { job, namespace, force, .. } => {
             jobs::cancel(global, job.unwrap_or_default(), &namespace, force).await
         }

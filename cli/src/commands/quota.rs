@@ -73,7 +73,7 @@ async fn show(global: &Global, level: &QuotaLevel) -> Result<()> {
         text += &format!("\nSavepoints must leave {reserve} for the next checkpoints of running jobs.\n");
     }
     if quota.queued > 0 {
-        text += &format!("\n{} snapshots wait for their turn.\n", quota.queued);
+        text += &format!("\n{} snapshots are queued.\n", quota.queued);
     }
     if !quota.consumers.is_empty() {
         let rows = quota.consumers.iter().map(|consumer| {

@@ -32,8 +32,8 @@ pub(crate) async fn run(global: &Global, addresses: &[String], wait: TimeSpan) -
 
 async fn ready(address: &str) -> Result<()> {
     let Some(answer) = http_get(address, "/ready").await else {
-        return Err(Error::unavailable(format!("no server answers HTTP at {address}"))
-            .with_hint("Name the address that the server's http.address says."));
+        return Err(Error::unavailable(format!("no HTTP server responds at {address}"))
+            .with_hint("Specify the address from the server's http.address setting."));
     };
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((answer.as_str(), ""));
     let line = head.lines().next().unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) async fn rescale(
         return if global.json {
             output::print_json(&json!({"id": job_id, "from": from, "to": to, "attempt": attempt}))
         } else {
-            output::print(&format!("Job {job_id}: parallelism {to}, from its next attempt on\n"))
+            output::print(&format!("Job {job_id}: parallelism {to}, starting with its next attempt\n"))
         };
     }
     let next = if from == to { *attempt } else { attempt + 1 };

@@ -17,7 +17,7 @@ pub(crate) fn text(plan: &RestorePlan) -> String {
     }
     let verdict = match plan.refusals.len() {
         0 => "The restore would be accepted.",
-        _ => "The restore would be refused.",
+        _ => "The restore would be rejected.",
     };
     let _ = writeln!(text, "\n{verdict}");
     text
@@ -83,8 +83,8 @@ fn changes(plan: &RestorePlan) -> Option<String> {
         for table in &operator.tables {
             for change in &table.changes {
                 let what = match change {
-                    ColumnChange::Renamed { from, to } => format!("{from} is now called {to}"),
-                    ColumnChange::Retyped { column, from, to } => format!("{column} was {from} and is {to}"),
+                    ColumnChange::Renamed { from, to } => format!("{from} was renamed to {to}"),
+                    ColumnChange::Retyped { column, from, to } => format!("{column} changed from {from} to {to}"),
                     ColumnChange::Removed { column } => format!("{column} is no longer kept"),
                     ColumnChange::Added { column } => format!("{column} is not in the snapshot"),
                 };
@@ -110,8 +110,8 @@ fn sources(plan: &RestorePlan) -> Option<String> {
                 SplitFate::Finished => "read to its end".to_owned(),
                 SplitFate::Added => "added".to_owned(),
                 SplitFate::Truncated { head, lost } => format!("truncated to {head}: {} records are gone", count(lost)),
-                SplitFate::TooShort { end } => format!("ends at {end} already"),
-                SplitFate::Missing => "not there any more".to_owned(),
+                SplitFate::TooShort { end } => format!("already ends at {end}"),
+                SplitFate::Missing => "no longer exists".to_owned(),
                 SplitFate::Removed => "no longer read".to_owned(),
                 SplitFate::Restarted => "re-created, read from its beginning".to_owned(),
                 SplitFate::Recreated => "re-created".to_owned(),

@@ -143,8 +143,7 @@ async fn plan_restore(global: &Global, request: pb::SubmitRequest) -> Result<()>
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.plan_restore(request).await })
             .await?;
     let plan: RestorePlan = serde_json::from_str(&reply.json).map_err(|error| {
-        Error::internal("the JobManager answered with a plan that this command cannot read")
-            .with_detail(error.to_string())
+        Error::internal("could not decode the plan returned by the JobManager").with_detail(error.to_string())
     })?;
     if global.json {
         let json = serde_json::to_value(&plan);
@@ -242,7 +241,7 @@ fn lost(job: &str, error: Error) -> Error {
         return error;
     }
     Error { code: Code::Io, ..error }
-        .with_hint(format!("Job {job} goes on if the JobManager comes back; look at it with `weir job show {job}`."))
+        .with_hint(format!("Job {job} continues if the JobManager comes back; check it with `weir job show {job}`."))
 }
 
 /// `weir explain`.
@@ -327,8 +326,8 @@ pub(crate) fn read_script(path: &Path) -> Result<String> {
         Error::io(message, &error)
     })?;
     script_text(bytes).map_err(|line| {
-        Error::new(Code::InvalidSql, format!("the script {} is not text in UTF-8 or UTF-16", path.display()))
-            .with_detail(format!("line {line} has other bytes"))
+        Error::new(Code::InvalidSql, format!("the script {} is not valid UTF-8 or UTF-16", path.display()))
+            .with_detail(format!("line {line} contains an invalid byte sequence"))
             .with_hint("Save it as UTF-8.")
     })
 }

@@ -124,7 +124,7 @@ fn failures_text(job: &pb::JobDetail) -> String {
     let mut text = format!("\nFailures: {}\n", job.failures_total);
     text += &output::table(header, &[1], rows);
     if let Some(detail) = newest.error.as_ref().and_then(|error| error.detail.as_ref()) {
-        text += &format!("Detail of the newest one: {detail}\n");
+        text += &format!("Detail of the latest failure: {detail}\n");
     }
     if let Some(hint) = newest.error.as_ref().and_then(|error| error.hint.as_ref()) {
         text += &format!("Hint: {hint}\n");
@@ -164,7 +164,7 @@ fn warnings_text(chains: &[pb::Chain]) -> String {
         let is_outage = |code: &str| weir_types::Code::parse(code).is_some_and(weir_types::Code::is_retryable);
         for warning in subtask.warnings.iter().filter(|warning| subtask.state == "RUNNING" || !is_outage(&warning.code))
         {
-            text += &format!("\nWarning of subtask {}: {}: {}\n", subtask.index, warning.code, warning.message);
+            text += &format!("\nWarning from subtask {}: {}: {}\n", subtask.index, warning.code, warning.message);
             text.extend(warning.detail.iter().map(|detail| format!("Detail: {detail}\n")));
             text.extend(warning.hint.iter().map(|hint| format!("Hint: {hint}\n")));
         }
@@ -197,10 +197,11 @@ fn splits_text(chains: &[pb::Chain]) -> String {
     let header = &["source", "subtask", "partition", "lag", "watermark", "silent for"];
     let mut text = format!("\n{}", output::table(header, &[1, 3, 5], rows));
     if splits.len() > SPLITS_MAX {
-        text += "… and more, which --json has.\n";
+        text += "… and more; use --json to see all.\n";
     }
     if worst.silent_ms.is_some() {
-        text += "Event time waits for silent partitions. To go on without them: SET 'table.exec.source.idle-timeout' = '10 s'.\n";
+        text += "Idle partitions are holding back the watermark. To advance without them: SET \
+             'table.exec.source.idle-timeout' = '10 s'.\n";
     }
     text
 }
@@ -214,7 +215,7 @@ pub(crate) fn job_detail_text(job: &pb::JobDetail) -> String {
     if let Some(pb::Fallback { at_ms, attempt, to, passed_over }) = &job.fallback {
         text += &format!("\nAttempt {attempt} fell back to {to} at {}:\n", time::moment(*at_ms));
         for pb::PassedOver { snapshot, reason } in passed_over {
-            text += &format!("  {snapshot} was passed over: {reason}\n");
+            text += &format!("  {snapshot} was skipped: {reason}\n");
         }
     }
     for reason in &job.waiting_for {
@@ -316,7 +317,7 @@ mod tests {
         let subtasks = vec![pb::Subtask { state: "FINISHED".to_owned(), warnings, ..pb::Subtask::default() }];
         assert_eq!(
             warnings_text(&[pb::Chain { subtasks, ..pb::Chain::default() }]),
-            "\nWarning of subtask 0: MALFORMED_RECORD: records were skipped\n"
+            "\nWarning from subtask 0: MALFORMED_RECORD: records were skipped\n"
         );
     }
 
@@ -330,7 +331,7 @@ mod tests {
         };
         assert_eq!(
             shown("RUNNING"),
-            "\nWarning of subtask 0: UNAVAILABLE: table t cannot fetch t-0\nDetail: no route\n"
+            "\nWarning from subtask 0: UNAVAILABLE: table t cannot fetch t-0\nDetail: no route\n"
         );
         assert_eq!(shown("CANCELLED"), "");
     }

@@ -37,7 +37,9 @@ pub(crate) fn result_stream(graph: &JobGraph) -> Result<String> {
     let mut streams = graph.operators.iter().filter_map(stream_of).map(|(stream, _)| stream);
     let found = streams.by_ref().find(|stream| Some(stream) != late.as_ref());
     let further = streams.any(|stream| Some(stream) != late);
-    found.filter(|_| !further).ok_or_else(|| unsupported("the script must write one stream, late rows aside"))
+    found
+        .filter(|_| !further)
+        .ok_or_else(|| unsupported("the script must write exactly one stream, not counting late rows"))
 }
 
 /// Computes the script's result over `input` (JSON lines), less the `late` rows (JSON lines as the job wrote them).
@@ -72,12 +74,12 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
             }
             (OperatorSpec::LocalAggregate(_), Some(_)) => return Err(unsupported("aggregates are split")),
             (OperatorSpec::GroupAggregate(_) | OperatorSpec::Rank(_) | OperatorSpec::Over(_), Some(_)) => {
-                return Err(unsupported("the script has results that change"));
+                return Err(unsupported("the script has updating results"));
             }
-            (OperatorSpec::Pattern(_), Some(_)) => return Err(unsupported("the script looks for patterns")),
-            (OperatorSpec::Join(_), Some(_)) => return Err(unsupported("the script joins")),
+            (OperatorSpec::Pattern(_), Some(_)) => return Err(unsupported("the script uses MATCH_RECOGNIZE")),
+            (OperatorSpec::Join(_), Some(_)) => return Err(unsupported("the script has a join")),
             (OperatorSpec::LookupJoin(_) | OperatorSpec::Unnest(_), Some(_)) => {
-                return Err(unsupported("the script looks tables up or unnests arrays"));
+                return Err(unsupported("the script has a lookup join or UNNEST"));
             }
             (OperatorSpec::Sink(_), Some(first)) => {
                 let rows = concat(first, &given)?;
@@ -91,7 +93,7 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
     }
     if late_found != late.len() {
         let detail = format!("{} late rows were written, {late_found} of them are in the input", late.len());
-        return Err(Error::internal("the late rows are not a part of the input").with_detail(detail));
+        return Err(Error::internal("the late rows are not a subset of the input").with_detail(detail));
     }
     output.ok_or_else(|| unsupported("the script writes no stream"))
 }
@@ -237,7 +239,7 @@ async fn aggregate(spec: &WindowAggregateSpec, schema: &SchemaRef, rows: &Record
 
 /// One row per row and window that it falls into, the window's start in milliseconds as last column.
 fn with_windows(spec: &WindowAggregateSpec, rows: &RecordBatch) -> Result<RecordBatch> {
-    let by_clock = || unsupported("the script has windows that end by the clock");
+    let by_clock = || unsupported("the script has processing-time windows");
     let time = rows.column(spec.time_column.ok_or_else(by_clock)?);
     let time =
         cast(time, &DataType::Timestamp(TimeUnit::Millisecond, None)).and_then(|time| cast(&time, &DataType::Int64));

@@ -51,7 +51,7 @@ impl Editor {
         history.set_max_file_size(HISTORY_MAX);
         // As in a container whose files are read-only.
         let file = history_file().unwrap_or_else(|error| {
-            report::say(&format!("{}: statements are remembered until you leave\n", error.message));
+            report::say(&format!("{}: the history is kept for this session only\n", error.message));
             None
         });
         if let Some(file) = file {

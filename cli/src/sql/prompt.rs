@@ -13,14 +13,13 @@ use super::session::{Next, Session};
 use super::statements::{split, words};
 use crate::output;
 
-const HELP: &str = "\
-A statement ends with a semicolon, and may have several lines.
-  SELECT …                          rows appear here; Ctrl-C ends the query
-  INSERT INTO t SELECT …            starts a job that runs on; `weir list` shows it
-  CREATE TABLE|VIEW|FUNCTION …      stays for the next session, and for others; CREATE TEMPORARY … for this one
-  SHOW TABLES|VIEWS|CREATE TABLE t  what there is
-  DESCRIBE t, EXPLAIN SELECT …      columns; how a query runs
-  SET 'key' = 'value', SET, RESET   options of what follows
+const HELP: &str = "A statement ends with a semicolon and may span several lines.
+  SELECT …                          shows rows here; Ctrl-C ends the query
+  INSERT INTO t SELECT …            starts a background job; `weir list` shows it
+  CREATE TABLE|VIEW|FUNCTION …      persistent and shared; CREATE TEMPORARY … for this session only
+  SHOW TABLES|VIEWS|CREATE TABLE t  lists objects, or shows a definition
+  DESCRIBE t, EXPLAIN SELECT …      shows columns, or a query plan
+  SET 'key' = 'value', SET, RESET   options for later statements
   HELP, QUIT                        also EXIT, or Ctrl-D
 ";
 
@@ -39,7 +38,7 @@ const SETTINGS: [&str; 5] = [
 /// Carries out what is typed until the user has had enough.
 pub(super) async fn run(mut session: Session) -> Result<()> {
     let mut editor = Editor::open(Names { options: options(), ..Names::default() })?;
-    output::print("Statements end with a semicolon; HELP; shows what there is, QUIT; ends. Tab completes names.\n")?;
+    output::print("Statements end with a semicolon. Type HELP; for help, QUIT; to exit. Tab completes names.\n")?;
     editor.names.tables = tables(&session).await;
     loop {
         // Nothing else is to be done meanwhile.

@@ -29,7 +29,7 @@ pub(super) struct Batch {
 impl Batch {
     /// Rows as they have come.
     pub(super) fn decode(rows: pb::ResultRows) -> Result<Self> {
-        let unreadable = |why: String| Error::internal("rows have come that cannot be read").with_detail(why);
+        let unreadable = |why: String| Error::internal("could not decode the result rows").with_detail(why);
         let mut stream =
             StreamReader::try_new(Cursor::new(rows.arrow), None).map_err(|error| unreadable(error.to_string()))?;
         let schema = stream.schema();
@@ -37,7 +37,7 @@ impl Batch {
         let batch = batch.unwrap_or_else(|| RecordBatch::new_empty(schema));
         let changes = Some(rows.changes).filter(|changes| !changes.is_empty());
         if changes.as_ref().is_some_and(|changes| changes.len() != batch.num_rows()) {
-            return Err(unreadable("some lack their changes".to_owned()));
+            return Err(unreadable("the numbers of rows and of row kinds differ".to_owned()));
         }
         Ok(Self { rows: batch, changes })
     }

@@ -212,7 +212,7 @@ impl Session {
         // If nobody knows, the query itself says what is wrong.
         let Ok(detail) = connect::ask(&self.global, request, describe).await else { return };
         if !detail.waiting_for.is_empty() {
-            report::say(&format!("The query waits for {}; Ctrl-C gives it up\n", detail.waiting_for.join("; ")));
+            report::say(&format!("The query is waiting for {}; Ctrl-C cancels it\n", detail.waiting_for.join("; ")));
         }
     }
 
@@ -286,8 +286,8 @@ fn said(text: &str, rows: &[String]) -> Value {
 }
 
 fn lost() -> Error {
-    Error::unavailable("the JobManager has gone away before the statement was done")
-        .with_hint("Run it again: nothing of a query stays behind.")
+    Error::unavailable("the connection to the JobManager was lost before the statement finished")
+        .with_hint("Run it again: an interrupted query leaves nothing behind.")
 }
 
 /// An error with its place in the whole script.

@@ -117,7 +117,7 @@ impl Caller {
             ),
             Who::TaskManagers => (is_task_manager, "a TaskManager's certificate".to_owned()),
         };
-        if may || as_well { Ok(()) } else { Err(self.denied(format!("{} takes {takes}", call.name))) }
+        if may || as_well { Ok(()) } else { Err(self.denied(format!("{} requires {takes}", call.name))) }
     }
 
     /// Whether they have a role in a namespace.
@@ -128,7 +128,7 @@ impl Caller {
         if self.rights.has(role, namespace) {
             return Ok(());
         }
-        Err(self.denied(format!("this takes the role {role} in namespace {namespace}")))
+        Err(self.denied(format!("this operation requires the role {role} in namespace {namespace}")))
     }
 
     /// Whether they are an admin, as `what` takes.
@@ -136,7 +136,7 @@ impl Caller {
     /// # Errors
     /// `PERMISSION_DENIED`.
     pub fn check_admin(&self, what: &str) -> Result<()> {
-        if self.rights.is_admin() { Ok(()) } else { Err(self.denied(format!("{what} takes an admin"))) }
+        if self.rights.is_admin() { Ok(()) } else { Err(self.denied(format!("{what} requires an admin"))) }
     }
 
     /// Whether a thing is their own, or they are an admin.
@@ -148,7 +148,7 @@ impl Caller {
             return Ok(());
         }
         Err(self.denied(format!(
-            "{thing} belongs to {}: this takes its owner, or an admin",
+            "{thing} belongs to {}: only its owner or an admin may do this",
             owner.unwrap_or("the cluster")
         )))
     }
@@ -157,7 +157,7 @@ impl Caller {
     pub fn denied(&self, why: String) -> Error {
         let grants = self.rights.grants();
         let detail = match &self.login {
-            Login::Job(streams) => format!("the token of job {} is good for its own streams only", streams.job),
+            Login::Job(streams) => format!("the token of job {} is valid only for that job's streams", streams.job),
             _ if grants.is_empty() => format!("{} has no role", self.user),
             _ => format!("{} is {}", self.user, grants.join(", ")),
         };
@@ -191,7 +191,11 @@ impl CallContext {
     /// # Errors
     /// `INTERNAL` if the service is not guarded.
     pub fn of<T>(request: &tonic::Request<T>) -> Result<Self> {
-        request.extensions().get().cloned().ok_or_else(|| Error::internal("a call has come by no guard"))
+        request
+            .extensions()
+            .get()
+            .cloned()
+            .ok_or_else(|| Error::internal("a call did not pass through the access check"))
     }
 
     /// Whether the call may be about a stream, whose scope is its namespace.
@@ -211,7 +215,7 @@ impl CallContext {
             return Ok(());
         }
         let (name, role, namespace) = (self.call.name, self.call.role(), stream.scope());
-        Err(self.caller.denied(format!("{name} of stream {stream} takes the role {role} in namespace {namespace}")))
+        Err(self.caller.denied(format!("{name} of stream {stream} requires the role {role} in namespace {namespace}")))
     }
 
     /// What the audit says of it.

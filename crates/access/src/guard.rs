@@ -82,8 +82,8 @@ async fn identify(authenticator: &impl Authenticator, peer: &Peer, headers: &Hea
             Ok(Caller { user: node.to_string(), login: Login::Node(node.clone()), rights, expires_at: None })
         }
         (None, Some(user)) if peer.is_local_admin() => Ok(Caller::admin(format!("uid:{user}"), Login::Local)),
-        _ => Err(Error::new(Code::Unauthenticated, "this takes a login")
-            .with_hint("Ask an admin for a token, and give it to `weir login` or in WEIR_TOKEN.")),
+        _ => Err(Error::new(Code::Unauthenticated, "authentication required")
+            .with_hint("Ask an admin for a token, and pass it to `weir login` or set WEIR_TOKEN.")),
     }
 }
 
@@ -126,7 +126,7 @@ where
             let (mut head, body) = request.into_parts();
             let name = head.uri.path().strip_prefix('/').and_then(|path| path.strip_prefix(S::NAME)?.strip_prefix('/'));
             let Some(call) = name.and_then(|name| calls::find(S::NAME, name)) else {
-                return Ok(Status::unimplemented("there is no such call").into_http());
+                return Ok(Status::unimplemented("unknown RPC method").into_http());
             };
             let admitted = async {
                 let peer = Peer::of(&head.extensions)?;

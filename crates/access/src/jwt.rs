@@ -74,14 +74,13 @@ pub fn keys(set: &[u8]) -> Result<Vec<Key>> {
     struct Set {
         keys: Vec<Key>,
     }
-    let wrong =
-        |why: String| Error::invalid("the issuer's keys are no JSON Web Key Set that can be used").with_detail(why);
+    let wrong = |why: String| Error::invalid("the issuer's keys are not a usable JSON Web Key Set").with_detail(why);
     let Set { mut keys } = serde_json::from_slice(set).map_err(|error| wrong(error.to_string()))?;
     keys.retain(|key| {
         ["RSA", "EC", "OKP"].contains(&key.kty.as_str()) && key.r#use.as_ref().is_none_or(|to| to == "sig")
     });
     if !(1..=KEYS_MAX).contains(&keys.len()) {
-        return Err(wrong(format!("it has {} public keys that sign, and must have 1 to {KEYS_MAX}", keys.len())));
+        return Err(wrong(format!("it has {} public signing keys, but must have 1 to {KEYS_MAX}", keys.len())));
     }
     Ok(keys)
 }
@@ -101,7 +100,7 @@ impl Issuer {
     pub(crate) fn identify(&self, token: &Secret, now: Millis) -> Result<Caller> {
         let claims = self.signed_claims(token)?;
         if claims["iss"].as_str() != Some(&self.name) {
-            return Err(refused("the token is of another issuer").with_detail(format!("it must be {}", self.name)));
+            return Err(refused("the token is from another issuer").with_detail(format!("it must be {}", self.name)));
         }
         if !texts(&claims["aud"]).any(|audience| audience == self.audience) {
             return Err(
@@ -109,12 +108,12 @@ impl Issuer {
             );
         }
         let time = |claim: &Value| claim.as_f64().map(|seconds| Millis((seconds * 1000.0) as u64));
-        let expires_at = time(&claims["exp"]).ok_or_else(|| refused("the token does not say when it expires"))?;
+        let expires_at = time(&claims["exp"]).ok_or_else(|| refused("the token has no expiration time (exp)"))?;
         if now >= expires_at.plus(LEEWAY_MS) {
             return Err(refused("the token has expired"));
         }
         if claims.get("nbf").is_some_and(|from| time(from).is_none_or(|from| now.plus(LEEWAY_MS) < from)) {
-            return Err(refused("the token is not good yet"));
+            return Err(refused("the token is not valid yet (nbf)"));
         }
         Ok(Caller {
             user: self.user(&claims)?,
@@ -125,7 +124,7 @@ impl Issuer {
     }
 
     fn signed_claims(&self, token: &Secret) -> Result<Value> {
-        let malformed = || refused("the token is no JSON Web Token");
+        let malformed = || refused("the token is not a JSON Web Token");
         let (signed, signature) = token.reveal().rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
         // What is critical is an extension, and none is known here.
@@ -133,7 +132,7 @@ impl Issuer {
         let signature = bytes(signature).ok_or_else(malformed)?;
         let mut meant = self.keys.iter().filter(|key| key.is_meant_by(&header));
         if !meant.any(|key| key.verify(&header.alg, signed.as_bytes(), &signature).is_some()) {
-            return Err(refused("the token is signed with no key of the issuer"));
+            return Err(refused("the token is not signed with any of the issuer's keys"));
         }
         json(claims).ok_or_else(malformed)
     }
@@ -146,8 +145,10 @@ impl Issuer {
         }
         let user = claim(claims, &self.user_claim).as_str().filter(|user| check_owner(user).is_ok());
         user.map(str::to_owned).ok_or_else(|| {
-            refused(format!("the claim {} of the token is no name of a user", self.user_claim))
-                .with_hint("Set access.oidc.user_claim to one of 1 to 128 letters, digits, '.', '_', '-', '@' or '+'.")
+            refused(format!("the claim {} of the token is not a valid user name", self.user_claim)).with_hint(
+                "Set access.oidc.user_claim to a claim that has 1 to 128 letters, digits, '.', '_', '-', \
+                     '@' or '+'.",
+            )
         })
     }
 

@@ -47,7 +47,7 @@ impl Keyring {
         }
         let JobToken { owner, streams } = self.jobs.get(&tokens::hash(token)).cloned().ok_or_else(|| {
             Error::unavailable("the store does not know the job of this token")
-                .with_detail("the job has ended, or the JobManager has yet to tell of it")
+                .with_detail("the job has ended, or the JobManager has not registered it with the store yet")
         })?;
         Ok(Caller { user: owner, login: Login::Job(Arc::new(streams)), rights: Rights::default(), expires_at: None })
     }
@@ -76,14 +76,14 @@ impl Keyring {
                 Err(refused(format!("token {} of {user} {end}", hash.id())))
             }
             (None, Some(issuer)) if jwt::is_one(token) => issuer.identify(token, now),
-            (None, _) => Err(refused("the token is not known here")),
+            (None, _) => Err(refused("the token is not recognised")),
         }
     }
 }
 
 /// The error of a token that is not good.
 pub(crate) fn refused(why: impl Into<String>) -> Error {
-    Error::new(Code::Unauthenticated, why).with_hint("Get a new one, and give it to `weir login` or in WEIR_TOKEN.")
+    Error::new(Code::Unauthenticated, why).with_hint("Get a new token, and pass it to `weir login` or set WEIR_TOKEN.")
 }
 
 #[cfg(test)]

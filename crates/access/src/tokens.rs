@@ -23,7 +23,7 @@ const CHARACTERS_MIN: usize = 20;
 /// `INTERNAL` if the operating system has no random numbers.
 pub fn draw() -> Result<Secret> {
     let mut bytes = [0; 32];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::internal("could not draw a token"))?;
+    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::internal("could not generate a token"))?;
     Ok(Secret::new(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))))
 }
 
@@ -46,7 +46,7 @@ pub fn hash_of_file(path: &Path) -> Result<TokenHash> {
             "the token in {} is shorter than {CHARACTERS_MIN} characters",
             path.display()
         ))
-        .with_hint("Draw one: `openssl rand -hex 32`."));
+        .with_hint("Generate one with `openssl rand -hex 32`."));
     }
     Ok(hash(&Secret::new(text.trim())))
 }

@@ -46,7 +46,7 @@ impl Trail {
     pub fn write(&self, record: &AuditRecord) {
         let line = format!("{}\n", serde_json::json!(record));
         if let Err(error) = self.append(&line) {
-            tracing::warn!(directory = %self.directory.display(), %error, record = line.trim_end(), "could not write the audit");
+            tracing::warn!(directory = %self.directory.display(), %error, record = line.trim_end(), "could not write the audit log");
         }
     }
 

@@ -100,8 +100,9 @@ impl Upserts {
             is(row, RowOp::UpdateBefore) && is(row + 1, RowOp::UpdateAfter) && keys.get(row) == keys.get(row + 1)
         };
         let kept: Vec<bool> = (0..ops.len()).map(|row| !replaced(row)).collect();
-        let rows = filter_record_batch(&batch.rows, &BooleanArray::from(kept.clone()))
-            .map_err(|error| Error::internal("changes cannot be left out").with_detail(error.to_string()))?;
+        let rows = filter_record_batch(&batch.rows, &BooleanArray::from(kept.clone())).map_err(|error| {
+            Error::internal("could not filter out UPDATE_BEFORE rows").with_detail(error.to_string())
+        })?;
         let ops: ScalarBuffer<u8> = ops.iter().zip(&kept).filter(|(_, kept)| **kept).map(|(op, _)| *op).collect();
         let keys = keys.into_iter().zip(&kept).filter(|(_, kept)| **kept).map(|(key, _)| key).collect();
         let is_delete = |op: &u8| *op == RowOp::Delete as u8 || *op == RowOp::UpdateBefore as u8;
@@ -172,8 +173,10 @@ fn require_inserts(table: &str, batch: &Batch) -> Result<()> {
     if batch.ops.as_deref().is_none_or(inserts) {
         return Ok(());
     }
-    Err(Error::new(Code::Unsupported, format!("table '{table}' takes inserts only, not updates or deletes"))
-        .with_hint("Write to a connector that takes a changelog, such as 'print', or with 'format' = 'debezium-json'."))
+    Err(Error::new(Code::Unsupported, format!("table '{table}' accepts only inserts, not updates or deletes"))
+        .with_hint(
+            "Write to a connector that accepts a changelog, such as 'print', or with 'format' = 'debezium-json'.",
+        ))
 }
 
 #[cfg(test)]
@@ -240,6 +243,6 @@ mod tests {
         let (inserts, changes) = (batch(None), batch(Some(vec![0, 0, 0, 3])));
         assert_eq!(ChangeEncoding::Rows.rows("t", &inserts, inserts.rows.clone()).unwrap(), inserts.rows);
         let error = ChangeEncoding::Rows.rows("t", &changes, changes.rows.clone()).unwrap_err();
-        assert_eq!(error.to_string(), "UNSUPPORTED: table 't' takes inserts only, not updates or deletes");
+        assert_eq!(error.to_string(), "UNSUPPORTED: table 't' accepts only inserts, not updates or deletes");
     }
 }

@@ -70,7 +70,7 @@ trait Runtime: Sync {
     /// Reads a table for a lookup join, and goes on telling what comes to it. Runs in a thread of its own until it returns, or until the
     /// join has ended.
     async fn look_up(&self, context: &LookupContext, _changes: &lookup::Sender) -> Result<()> {
-        Err(unsupported(context.spec.table.connector.kind, "cannot be asked by a lookup join"))
+        Err(unsupported(context.spec.table.connector.kind, "cannot be used in a lookup join"))
     }
 }
 

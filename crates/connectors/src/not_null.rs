@@ -76,7 +76,7 @@ impl DropNullRows {
         if dropped > 0 {
             self.dropped += dropped;
             counter!("weir_sink_rows_dropped_total", "table" => self.table.clone()).increment(dropped);
-            warn!(table = %self.table, dropped, total = self.dropped, "rows with a NULL in a column that is NOT NULL dropped");
+            warn!(table = %self.table, dropped, total = self.dropped, "dropped rows with NULL in a NOT NULL column");
         }
         if ops.is_empty() {
             return Ok(None);
@@ -88,7 +88,7 @@ impl DropNullRows {
 }
 
 fn failed(error: ArrowError) -> Error {
-    Error::internal("rows cannot be looked through for NULLs").with_detail(error.to_string())
+    Error::internal("could not check rows for NULLs").with_detail(error.to_string())
 }
 
 #[async_trait(?Send)]

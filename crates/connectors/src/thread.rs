@@ -21,7 +21,7 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<
 /// # Errors
 /// That of `work`, or `INTERNAL`.
 pub(crate) fn guarded(work: impl FnOnce() -> Result<()>) -> Result<()> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(Error::internal("reading has ended in a panic")))
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(Error::internal("the reader thread panicked")))
 }
 
 #[cfg(test)]

@@ -82,14 +82,14 @@ impl<O: BlockingOutput> Blocking<O> {
 
     async fn call<T: Send + 'static>(&mut self, work: impl FnOnce(&mut O) -> Result<T> + Send + 'static) -> Result<T> {
         let Some(mut output) = self.0.take() else {
-            return Err(Error::internal("an earlier write did not come back"));
+            return Err(Error::internal("an earlier write did not complete"));
         };
         let done = tokio::task::spawn_blocking(move || {
             let result = work(&mut output);
             (output, result)
         });
         let (output, result) =
-            done.await.map_err(|error| Error::internal("a write was cut short").with_detail(error.to_string()))?;
+            done.await.map_err(|error| Error::internal("a write was interrupted").with_detail(error.to_string()))?;
         self.0 = Some(output);
         result
     }

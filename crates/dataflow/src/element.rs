@@ -87,10 +87,10 @@ impl Batch {
     /// `INTERNAL` if the schemas differ.
     pub fn concat(batches: &[Self]) -> Result<Self> {
         let Some(first) = batches.first() else {
-            return Err(Error::internal("no batches to join"));
+            return Err(Error::internal("no batches to concatenate"));
         };
         let rows = concat_batches(first.rows.schema_ref(), batches.iter().map(|batch| &batch.rows))
-            .map_err(|error| Error::internal("could not join batches").with_detail(error.to_string()))?;
+            .map_err(|error| Error::internal("could not concatenate batches").with_detail(error.to_string()))?;
         let ops = batches.iter().any(|batch| batch.ops.is_some()).then(|| {
             let mut ops = Vec::with_capacity(rows.num_rows());
             for batch in batches {

@@ -55,9 +55,12 @@ impl Bounds {
         let is_within =
             |place: &PathBuf| self.0.iter().filter_map(|root| place_of(root)).any(|root| place.starts_with(root));
         place_of(path).filter(is_within).ok_or_else(|| {
-            Error::new(Code::PermissionDenied, format!("{} lies outside the roots", path.display()))
-                .with_detail(format!("with links followed, a path must lie below {}", self.joined(" or ")))
-                .with_hint("Write an absolute path, without `..`, that leads there.")
+            Error::new(Code::PermissionDenied, format!("{} is outside the allowed root directories", path.display()))
+                .with_detail(format!(
+                    "after symbolic links are resolved, the path must be under {}",
+                    self.joined(" or ")
+                ))
+                .with_hint("Use an absolute path, without `..`, inside an allowed root directory.")
         })
     }
 

@@ -57,7 +57,9 @@ fn check_times(column: &dyn Array) -> Result<(), ArrowError> {
     let (Some(least), Some(most)) = (min(&counts), max(&counts)) else { return Ok(()) };
     let (first, last) = bounds(data_type);
     match [least, most].into_iter().find(|count| !(first..=last).contains(count)) {
-        Some(count) => Err(ArrowError::InvalidArgumentError(format!("{count} is no {}", types::name(data_type)))),
+        Some(count) => {
+            Err(ArrowError::InvalidArgumentError(format!("{count} is out of range for {}", types::name(data_type))))
+        }
         None => Ok(()),
     }
 }
@@ -93,15 +95,15 @@ mod tests {
         let said = |column: &dyn Array| check(column).err().map(|error| error.to_string());
         let no = |count: &str| Some(format!("Invalid argument error: {count}"));
         let nanoseconds = TimestampMillisecondArray::from(vec![Some(0), None, Some(1_767_225_600_000_000_000)]);
-        assert_eq!(said(&nanoseconds), no("1767225600000000000 is no TIMESTAMP(3)"));
+        assert_eq!(said(&nanoseconds), no("1767225600000000000 is out of range for TIMESTAMP(3)"));
         assert_eq!(said(&nanoseconds.slice(0, 2)), None);
         assert_eq!(said(&TimestampNanosecondArray::from(vec![i64::MIN, i64::MAX])), None);
-        assert_eq!(said(&Date32Array::from(vec![1_767_225_600])), no("1767225600 is no DATE"));
+        assert_eq!(said(&Date32Array::from(vec![1_767_225_600])), no("1767225600 is out of range for DATE"));
         assert_eq!(said(&Time32MillisecondArray::from(vec![86_399_999])), None);
-        assert_eq!(said(&Time32MillisecondArray::from(vec![-1])), no("-1 is no TIME(3)"));
+        assert_eq!(said(&Time32MillisecondArray::from(vec![-1])), no("-1 is out of range for TIME(3)"));
         let field = Field::new("at", nanoseconds.data_type().clone(), true);
         let row = StructArray::new(vec![field].into(), vec![Arc::new(nanoseconds)], None);
-        assert_eq!(said(&row), no("1767225600000000000 is no TIMESTAMP(3)"));
+        assert_eq!(said(&row), no("1767225600000000000 is out of range for TIMESTAMP(3)"));
     }
 
     #[test]

@@ -61,12 +61,12 @@ pub fn decode_logical(expr: &ScalarExpr) -> Result<Expr> {
         Some((&VERSION, message)) => pb::Expression::decode(message)
             .map_err(|error| Error::new(Code::Corrupt, error.to_string()))
             .and_then(expression::from_wire),
-        _ => Err(Error::new(Code::Unsupported, "it is written in a form that this release does not know")),
+        _ => Err(Error::new(Code::Unsupported, "its encoding is not supported by this release")),
     };
     decoded.map_err(|error| {
         let (code, hint) = match error.code {
-            Code::Unsupported => (error.code, "A later release of Weir has planned the job: run that one."),
-            _ => (Code::Corrupt, "Submit the job's script anew, from its newest snapshot."),
+            Code::Unsupported => (error.code, "The job was planned by a later release of Weir; use that release."),
+            _ => (Code::Corrupt, "Resubmit the job's script, restoring from its latest snapshot."),
         };
         let detail = error.detail.map_or(error.message.clone(), |detail| format!("{}: {detail}", error.message));
         Error::new(code, format!("the expression {} cannot be read", expr.text)).with_detail(detail).with_hint(hint)
@@ -76,15 +76,16 @@ pub fn decode_logical(expr: &ScalarExpr) -> Result<Expr> {
 /// What an earlier release has had DataFusion write; `linked` is the DataFusion that would read it.
 fn decode_before(expr: &ScalarExpr, linked: &str) -> Result<Expr> {
     if !linked.starts_with(DATAFUSION_BEFORE) {
-        let what = format!("the expression {} is stored in a form that this release does not read any more", expr.text);
+        let what = format!("the expression {} is stored in a format that this release no longer supports", expr.text);
         return Err(Error::new(Code::Unsupported, what).with_hint(
-            "Submit the job's script anew, from its newest snapshot: `weir run -s SNAPSHOT SCRIPT` plans it in today's form.",
+            "Resubmit the job's script, restoring from its latest snapshot: `weir run -s SNAPSHOT SCRIPT` \
+             replans it in the current format.",
         ));
     }
     Expr::from_bytes_with_ctx(&expr.bytes, registry().context()).map_err(|error| {
         Error::new(Code::Corrupt, format!("the expression {} cannot be read", expr.text))
             .with_detail(failure::reason(&error))
-            .with_hint("Submit the job's script anew, from its newest snapshot.")
+            .with_hint("Resubmit the job's script, restoring from its latest snapshot.")
     })
 }
 

@@ -14,17 +14,17 @@ pub fn reason(error: &DataFusionError) -> String {
 }
 
 /// For what no value of a row can cause.
-const DEFECT: &str = "it was planned in a way in which it cannot run, which is a defect of Weir";
+const DEFECT: &str = "its plan cannot be executed, which is a bug in Weir";
 
 fn of_arrow(error: &ArrowError) -> String {
     match error {
         ArrowError::DivideByZero => "division by zero".to_owned(),
-        ArrowError::ArithmeticOverflow(_) => "the result is out of range of its type".to_owned(),
+        ArrowError::ArithmeticOverflow(_) => "the result is out of range for its type".to_owned(),
         ArrowError::InvalidArgumentError(text)
         | ArrowError::ComputeError(text)
         | ArrowError::CastError(text)
         | ArrowError::ParseError(text) => text.clone(),
-        ArrowError::OffsetOverflowError(_) => "the texts of one batch are too long together".to_owned(),
+        ArrowError::OffsetOverflowError(_) => "the strings in one batch exceed the total size limit".to_owned(),
         _ => DEFECT.to_owned(),
     }
 }

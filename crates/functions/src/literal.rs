@@ -33,7 +33,7 @@ pub(crate) fn from_wire(literal: pb::Literal) -> Result<ScalarValue> {
 }
 
 fn unsound(what: &str) -> Error {
-    Error::new(Code::Corrupt, "a constant is not one of its type").with_detail(what.to_owned())
+    Error::new(Code::Corrupt, "a constant does not match its type").with_detail(what.to_owned())
 }
 
 /// The integer type that values of this type are kept as, if they are.
@@ -95,7 +95,7 @@ macro_rules! taken {
             .map(|value| match value.value {
                 None => Ok(None),
                 Some(Kind::$kind(value)) => Ok(Some(value)),
-                Some(_) => Err(unsound(concat!("it is no ", stringify!($kind)))),
+                Some(_) => Err(unsound(concat!("it is not of kind ", stringify!($kind)))),
             })
             .collect::<Result<Vec<_>>>()?
     };
@@ -117,7 +117,7 @@ fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
         DataType::Decimal128(precision, scale) => {
             let digits = taken!(values, Decimal).into_iter().map(|digits| {
                 let digits = digits.map(|digits| <[u8; 16]>::try_from(digits.as_slice()).map(i128::from_le_bytes));
-                digits.transpose().map_err(|_| unsound("a DECIMAL has 16 bytes"))
+                digits.transpose().map_err(|_| unsound("a DECIMAL must have 16 bytes"))
             });
             let digits = Decimal128Array::from(digits.collect::<Result<Vec<_>>>()?);
             Arc::new(digits.with_precision_and_scale(*precision, *scale).map_err(failed)?)
@@ -140,7 +140,7 @@ fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
             for row in rows {
                 let row = row.map_or_else(|| vec![pb::Value::default(); fields.len()], |row| row.values);
                 if row.len() != fields.len() {
-                    return Err(unsound("a ROW has other fields"));
+                    return Err(unsound("a ROW has the wrong number of fields"));
                 }
                 columns.iter_mut().zip(row).for_each(|(column, value)| column.push(value));
             }
@@ -150,7 +150,7 @@ fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
             Arc::new(StructArray::try_new_with_length(fields.clone(), columns, nulls, length).map_err(failed)?)
         }
         other => {
-            let integer = integer(other).ok_or_else(|| unsound("no constant has this type"))?;
+            let integer = integer(other).ok_or_else(|| unsound("constants of this type are not supported"))?;
             let wide = Int64Array::from(taken!(values, Integer));
             let narrow = cast(&wide, &integer).map_err(failed)?;
             if narrow.null_count() > wide.null_count() {

@@ -84,11 +84,11 @@ impl Pattern {
                         Some('\'') if characters.next_if_eq(&'\'').is_some() => push(&mut parts, '\''),
                         Some('\'') => break,
                         Some(quoted) => push(&mut parts, quoted),
-                        None => return exec_err!("the pattern '{text}' has an open quote"),
+                        None => return exec_err!("the pattern '{text}' has an unterminated quote"),
                     }
                 },
                 '[' if outer.len() == NESTED_MAX => {
-                    return exec_err!("the pattern '{text}' has more than {NESTED_MAX} brackets within one another");
+                    return exec_err!("the pattern '{text}' has more than {NESTED_MAX} nested brackets");
                 }
                 '[' => outer.push(std::mem::take(&mut parts)),
                 ']' => match outer.pop() {
@@ -124,7 +124,9 @@ impl Pattern {
     pub fn to_read(text: &str) -> Result<Self> {
         let pattern = Self::compile(text)?;
         match only_written(&pattern.parts) {
-            Some(letter) => exec_err!("the pattern '{text}' has the letter {letter}, which no time is read from"),
+            Some(letter) => {
+                exec_err!("the pattern '{text}' has the letter {letter}, which is not supported for parsing")
+            }
             None => Ok(pattern),
         }
     }

@@ -194,13 +194,13 @@ fn compare(old: &Arc<Table>, new: &Arc<Table>) -> Result<TableDiff> {
     let (old_kinds, new_kinds) = (Kinds::of(&old.columns()?), Kinds::of(&new.columns()?));
     let mut diff = TableDiff { bytes_from: old.bytes(), bytes_to: new.bytes(), ..TableDiff::default() };
     if old_kinds.key_forms != new_kinds.key_forms {
-        diff.note = Some("the key has other columns".to_owned());
+        diff.note = Some("the key columns differ".to_owned());
         (diff.removed, diff.added) = (count(old)?, count(new)?);
         return Ok(diff);
     }
     let comparable = old_kinds.value_forms == new_kinds.value_forms;
     if !comparable {
-        diff.note = Some("the values have other columns".to_owned());
+        diff.note = Some("the value columns differ".to_owned());
     }
     let mut old = fingerprints(old, &old_kinds)?;
     let mut new = fingerprints(new, &new_kinds)?;

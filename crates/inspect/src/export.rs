@@ -260,7 +260,7 @@ fn arrow_failed(error: ArrowError) -> Error {
         // The CSV writer hides what the operating system said.
         other => Error::new(Code::Unsupported, "rows cannot be written in this format")
             .with_detail(other.to_string())
-            .with_hint("Choose another format, or a query that leaves columns out."),
+            .with_hint("Choose another format, or use a query that omits the unsupported columns."),
     }
 }
 

@@ -57,7 +57,7 @@ impl<T, P: Fn(&RecordBatch) -> Result<T>> HashGroups<T, P> {
             let (Some(first), Some(last)) = (hashes.first(), hashes.last()) else { continue };
             if !hashes.is_sorted() || *first < self.last {
                 return Err(Error::new(Code::Corrupt, "state is not sorted by key hash")
-                    .with_hint("Find out where with `weir snapshots verify`."));
+                    .with_hint("Locate the corruption with `weir snapshots verify`."));
             }
             self.last = *last;
             self.current = Some((hashes, (self.prepare)(&batch)?));

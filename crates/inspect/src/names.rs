@@ -38,7 +38,7 @@ pub(crate) enum Target {
 
 /// Finds the table that `parts`, one to three names, stand for.
 pub(crate) fn resolve(snapshots: &[Named], parts: &[&str]) -> Result<Target> {
-    let Some(first) = snapshots.first() else { return Err(Error::internal("a query without a snapshot")) };
+    let Some(first) = snapshots.first() else { return Err(Error::internal("a query has no snapshot")) };
     let other = |name: &str| snapshots.iter().find(|named| named.name.as_deref() == Some(name));
     match *parts {
         [table] => lone(&first.snapshot, table),
@@ -77,7 +77,7 @@ fn only(snapshot: &Snapshot, name: &str) -> Result<Arc<Table>> {
         (Some(_), Some(_)) => {
             let all = snapshot.tables().iter().filter(|table| table.name() == name).map(|table| quoted(table));
             Err(Error::invalid(format!("several operators have a table \"{name}\""))
-                .with_hint(format!("Say which: {}.", listed(all.collect()))))
+                .with_hint(format!("Specify one of: {}.", listed(all.collect()))))
         }
     }
 }
@@ -116,7 +116,7 @@ fn operator_of<'s>(snapshot: &'s Snapshot, name: &str) -> Result<Option<&'s str>
         (Some(_), Some(_)) => {
             let all = uids.iter().filter(|uid| uid.starts_with(start)).map(|uid| format!("\"{uid}\""));
             Err(Error::invalid(format!("several operators begin with \"{start}\""))
-                .with_hint(format!("Say which: {}.", listed(all.collect()))))
+                .with_hint(format!("Specify one of: {}.", listed(all.collect()))))
         }
     }
 }
@@ -144,9 +144,8 @@ fn unknown(snapshot: &Snapshot, name: &str) -> Error {
     let id = &snapshot.manifest().snapshot;
     let error = Error::not_found(format!("snapshot {id} has no table \"{name}\""));
     if snapshot.tables().is_empty() {
-        return error.with_hint(format!(
-            "No operator of it has state; schema {SYSTEM} has the tables that its manifest is made of."
-        ));
+        return error
+            .with_hint(format!("None of its operators has state; schema {SYSTEM} exposes its manifest as tables."));
     }
     let wanted = name.rsplit('.').next().unwrap_or(name);
     let mut tables: Vec<(usize, String)> =

@@ -57,7 +57,7 @@ impl Queries {
             let taken = name == names::SYSTEM || snapshots.iter().any(|other| other.name.as_ref() == Some(&name));
             if taken || name.is_empty() {
                 return Err(Error::invalid(format!("{name:?} cannot be the name of a snapshot in a query"))
-                    .with_hint("Choose a word that no other snapshot of the query has; \"snapshot\" is taken."));
+                    .with_hint("Choose a name that is unique within the query; \"snapshot\" is reserved."));
             }
             snapshots.push(Named { name: Some(name), snapshot: Arc::new(snapshot) });
         }
@@ -133,7 +133,7 @@ impl Queries {
             context.register_catalog(catalog, Arc::new(MemoryCatalogProvider::new()));
         }
         let catalog: Arc<dyn CatalogProvider> =
-            context.catalog(catalog).ok_or_else(|| Error::internal("a catalog went away"))?;
+            context.catalog(catalog).ok_or_else(|| Error::internal("a catalog is missing"))?;
         let name = reference.schema().unwrap_or(SCHEMA);
         let schema: Arc<dyn SchemaProvider> = match catalog.schema(name) {
             Some(schema) => schema,
@@ -187,7 +187,7 @@ fn is_query(statement: &Statement) -> bool {
 }
 
 fn read_only() -> Error {
-    Error::new(Code::Unsupported, "a snapshot can only be read")
+    Error::new(Code::Unsupported, "snapshots are read-only")
         .with_hint("Write a SELECT; `weir snapshots export` writes files.")
 }
 
@@ -283,9 +283,10 @@ fn query_error(error: DataFusionError) -> Error {
     let detail = error.strip_backtrace();
     match error.find_root() {
         DataFusionError::ResourcesExhausted(_) => {
-            Error::new(Code::ResourceExhausted, "the query does not fit into its memory")
-                .with_detail(detail)
-                .with_hint("Give it more with --memory, or ask for less: fewer columns, a WHERE, a smaller GROUP BY.")
+            Error::new(Code::ResourceExhausted, "the query exceeds its memory limit").with_detail(detail).with_hint(
+                "Raise the limit with --memory, or reduce the query: select fewer columns, add a WHERE, or \
+                     use a smaller GROUP BY.",
+            )
         }
         DataFusionError::IoError(error) => Error::io("the query could not use its temporary files", error),
         DataFusionError::Internal(_) => {

@@ -198,7 +198,7 @@ impl Iterator for Scan {
 
 fn ends(starts: &ArrayRef, span_ms: i64) -> Result<ArrayRef> {
     let Some(starts) = starts.as_primitive_opt::<TimestampMillisecondType>() else {
-        return Err(Error::internal("the end of something that is no instant was asked for"));
+        return Err(Error::internal("cannot compute the end time of a value that is not a timestamp"));
     };
     // An instant that no calendar knows has no end.
     let ends: TimestampMillisecondArray =
@@ -207,5 +207,5 @@ fn ends(starts: &ArrayRef, span_ms: i64) -> Result<ArrayRef> {
 }
 
 fn broken(error: &arrow::error::ArrowError) -> Error {
-    Error::new(Code::Corrupt, "a state table does not fit together").with_detail(error.to_string())
+    Error::new(Code::Corrupt, "a state table is inconsistent").with_detail(error.to_string())
 }

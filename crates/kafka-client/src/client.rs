@@ -80,7 +80,7 @@ impl Client {
         let by_name: BTreeMap<String, Topic> =
             found.into_iter().map(|found| (found.name.clone(), topic(found))).collect();
         let named = |name: &&str| {
-            by_name.get(*name).cloned().ok_or_else(|| Error::not_found(format!("there is no topic '{name}'")))
+            by_name.get(*name).cloned().ok_or_else(|| Error::not_found(format!("topic '{name}' does not exist")))
         };
         topics.iter().map(named).collect()
     }
@@ -151,7 +151,7 @@ impl Client {
                 Err(error) => Err(error),
             };
             match asked {
-                Ok(more) if more.is_empty() => return Err(Error::internal("offsets were asked for and not given")),
+                Ok(more) if more.is_empty() => return Err(Error::internal("the requested offsets were not returned")),
                 Ok(more) => found.extend(more),
                 Err(error) => {
                     missing.iter().for_each(|partition| self.cluster.forget_leaders(&partition.topic));
@@ -187,7 +187,7 @@ impl Client {
                 .with_topics(topics.into_iter().map(topic).collect());
             let answer = self.cluster.ask(To::Broker(*leader), (2, 7), &request, answers::offsets).await?;
             for (partition, (_, code, offset)) in each(answer, |(number, ..)| *number) {
-                check(code, || format!("the offsets of {partition} are not known"))?;
+                check(code, || format!("could not list the offsets of {partition}"))?;
                 found.insert(partition, offset);
             }
         }

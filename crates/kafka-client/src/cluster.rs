@@ -113,7 +113,8 @@ impl Cluster {
                     return Ok((broker, connection));
                 }
                 let address = self.known.lock().brokers.get(&broker).cloned();
-                let address = address.ok_or_else(|| Error::unavailable(format!("broker {broker} is not there")))?;
+                let address = address
+                    .ok_or_else(|| Error::unavailable(format!("broker {broker} is not in the cluster metadata")))?;
                 Ok((broker, self.connector.connect(&address).await?))
             }
             To::Anybody => self.connect_any().await,
@@ -138,7 +139,7 @@ impl Cluster {
                     Some(Ok((broker, Ok(connection)))) => break (broker, connection),
                     Some(Ok((_, Err(error)))) if error.code.is_retryable() => failure = error,
                     Some(Ok((_, Err(error)))) => return Err(error),
-                    Some(Err(error)) => return Err(Error::internal("connecting was cut short").with_detail(error.to_string())),
+                    Some(Err(error)) => return Err(Error::internal("a connection attempt was interrupted").with_detail(error.to_string())),
                     None => return Err(failure),
                 },
                 () = sleep(CONNECT_STAGGER), if candidates.len() > 0 => {}
@@ -259,8 +260,8 @@ impl Cluster {
         let reported = self.known.lock().leaders.last_reported(partition);
         match reported {
             Some(leader) if leader.broker >= 0 => Ok(leader),
-            Some(_) => Err(Error::unavailable(format!("partition {partition} has no leader now"))),
-            None => Err(Error::not_found(format!("there is no partition {partition}"))),
+            Some(_) => Err(Error::unavailable(format!("partition {partition} currently has no leader"))),
+            None => Err(Error::not_found(format!("partition {partition} does not exist"))),
         }
     }
 
@@ -334,8 +335,9 @@ impl Cluster {
             FindCoordinatorRequest::default().with_key(StrBytes::from_string(key.to_owned())).with_key_type(of as i8);
         let (code, (id, host, port)) =
             self.ask(broker, (1, 3), &request, |fields, _| answers::coordinator(fields)).await?;
-        check(code, || format!("'{key}' has no coordinator now"))?;
-        let port = u16::try_from(port).map_err(|_| Error::unavailable(format!("'{key}' has no coordinator now")))?;
+        check(code, || format!("'{key}' currently has no coordinator"))?;
+        let port =
+            u16::try_from(port).map_err(|_| Error::unavailable(format!("'{key}' currently has no coordinator")))?;
         self.known.lock().brokers.insert(id, Address { host, port });
         Ok(To::Broker(id))
     }
@@ -378,7 +380,7 @@ impl Retry {
         if self.told {
             debug!(%error, "still trying to reach kafka");
         } else {
-            info!(%error, "kafka is asked again");
+            info!(%error, "retrying a kafka request");
             self.told = true;
         }
         sleep(self.pause).await;

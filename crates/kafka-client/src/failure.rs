@@ -24,7 +24,7 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
         | E::GroupAuthorizationFailed
         | E::ClusterAuthorizationFailed
         | E::TransactionalIdAuthorizationFailed => {
-            (Code::FailedPrecondition, "The user that logs in lacks the right: give it one with kafka-acls.")
+            (Code::FailedPrecondition, "The Kafka user is not authorized. Grant the permission with kafka-acls.")
         }
         E::SaslAuthenticationFailed | E::UnsupportedSaslMechanism | E::IllegalSaslState => (
             Code::FailedPrecondition,
@@ -32,7 +32,8 @@ pub(crate) fn failure(error: ResponseError, what: String) -> Error {
         ),
         E::InvalidProducerEpoch | E::ProducerFenced | E::InvalidProducerIdMapping => (
             Code::Fenced,
-            "Either the transaction was open for longer than transaction.timeout.ms, or somebody else has begun one under its id.",
+            "Either the transaction was open for longer than transaction.timeout.ms, or another producer has \
+             used the same transactional id.",
         ),
         E::InvalidTxnState | E::TransactionAbortable => {
             (Code::FailedPrecondition, "The transaction has to be aborted.")

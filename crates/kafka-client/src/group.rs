@@ -40,7 +40,7 @@ impl Client {
         let request = OffsetFetchRequest::default()
             .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
             .with_topics(Some(topics.into_iter().map(topic).collect()));
-        let what = || format!("the offsets of group '{group}' are not known");
+        let what = || format!("could not fetch the offsets of group '{group}'");
         let mut retry = self.cluster.retry();
         loop {
             let asked = async {

@@ -103,7 +103,7 @@ impl Prepared {
                 topics: topics.collect::<Option<_>>()?,
             })
         };
-        read().ok_or_else(|| Error::new(Code::Corrupt, "this is no prepared transaction"))
+        read().ok_or_else(|| Error::new(Code::Corrupt, "could not decode a prepared transaction"))
     }
 }
 
@@ -204,7 +204,7 @@ impl Client {
                 // What has become of it shows when it is asked for again.
                 Ok(false) => {
                     is_refused = true;
-                    retry.after(Error::unavailable(format!("somebody else has ended transaction '{id}'"))).await?;
+                    retry.after(Error::unavailable(format!("transaction '{id}' was ended concurrently"))).await?;
                 }
                 Err(error) => retry.after(error).await?,
             }
@@ -307,7 +307,7 @@ impl Client {
         let (code, topics) = self.cluster.ask(To::Broker(leader), (4, 12), &request, answers::fetched).await?;
         check(code, || "records could not be fetched".to_owned())?;
         let found = each(topics, |fetched| fetched.partition).next();
-        let (_, found) = found.ok_or_else(|| Error::unavailable(format!("the broker says nothing of {partition}")))?;
+        let (_, found) = found.ok_or_else(|| Error::unavailable(format!("the broker's response omits {partition}")))?;
         match check(found.code, || format!("{partition} could not be read at offset {first}")) {
             Err(error) if error.code == Code::OffsetTruncated => return Ok(None),
             Err(_) if found.code == ResponseError::TopicAuthorizationFailed.code() => return Ok(None),
@@ -322,7 +322,10 @@ impl Client {
             return Ok(None);
         }
         if found.last_stable <= *first {
-            return Err(Error::unavailable(format!("transaction '{}' is not decided yet", prepared.transactional_id)));
+            return Err(Error::unavailable(format!(
+                "the outcome of transaction '{}' is not known yet",
+                prepared.transactional_id
+            )));
         }
         Ok(Some(!found.aborted.contains(&(prepared.producer_id, *first))))
     }
@@ -363,8 +366,8 @@ impl Client {
                     None => self.cluster.ask(to, (0, 5), &request, |fields, _| answers::producer(fields)).await?,
                 };
                 check(code, || match transactional_id {
-                    Some(id) => format!("transaction '{id}' could not be begun"),
-                    None => "the broker gives no number to a producer".to_owned(),
+                    Some(id) => format!("could not begin transaction '{id}'"),
+                    None => "could not obtain a producer id from the broker".to_owned(),
                 })?;
                 Ok(Stamp { producer_id, epoch, is_transactional: transactional_id.is_some() })
             };
@@ -387,7 +390,7 @@ impl Client {
         let version = match connection.version::<InitProducerIdRequest>((TWO_PHASE, TWO_PHASE)) {
             Ok(version) => version,
             Err(error) if is_demanded => {
-                let hint = "This broker has no two-phase commit: leave out transaction.two.phase.commit.enable.";
+                let hint = "This broker does not support two-phase commit: remove transaction.two.phase.commit.enable.";
                 return Err(error.with_hint(hint));
             }
             Err(_) => {

@@ -146,7 +146,7 @@ impl Authority {
     pub fn issue_until(&self, node: &NodeName, hosts: &[String], end: SystemTime) -> Result<()> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || "-_.:*".contains(c);
         if let Some(host) = hosts.iter().find(|host| host.is_empty() || !host.chars().all(is_legal)) {
-            return Err(Error::invalid(format!("{host:?} is neither the name nor the address of a host")));
+            return Err(Error::invalid(format!("{host:?} is not a valid host name or IP address")));
         }
         let hosts: Vec<String> = LOCAL_HOSTS.map(str::to_owned).into_iter().chain(hosts.iter().cloned()).collect();
         let mut parameters = CertificateParams::new(hosts).map_err(failed)?;
@@ -192,15 +192,16 @@ fn authority_key(layout: &Layout) -> Result<KeyPair> {
             Error::new(Code::Corrupt, format!("{} is damaged", path.display()))
                 .with_detail(error.to_string())
                 .with_hint(
-                    "Put it back, or delete it and ca.pem: a new CA is made, and every node needs a new certificate.",
+                    "Restore the file, or delete it and ca.pem to create a new CA; every node then needs a new \
+                     certificate.",
                 )
         }),
         Err(error) if error.kind() != ErrorKind::NotFound => {
             Err(Error::io(format!("could not read {}", path.display()), &error))
         }
         Err(_) if layout.ca().exists() => {
-            Err(Error::new(Code::FailedPrecondition, format!("{} is missing, the key of the CA there", path.display()))
-                .with_hint("Issue certificates where the CA was made, or choose an empty directory for a new CA."))
+            Err(Error::new(Code::FailedPrecondition, format!("the CA's private key {} is missing", path.display()))
+                .with_hint("Issue certificates where the CA was created, or choose an empty directory for a new CA."))
         }
         Err(_) => {
             let key = KeyPair::generate().map_err(failed)?;
@@ -239,5 +240,5 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn failed(why: impl ToString) -> Error {
-    Error::internal("could not make a certificate").with_detail(why.to_string())
+    Error::internal("could not create a certificate").with_detail(why.to_string())
 }

@@ -51,9 +51,9 @@ where
                 let chunk = chunk.map_err(|error| Status::from_error(error.into_inner()))?;
                 match held.as_mut().is_some_and(|held| held.grow(chunk.len())) {
                     true => Ok(chunk),
-                    false => Err(Status::resource_exhausted(
-                        "too many large requests are on their way; try again in a moment",
-                    )),
+                    false => {
+                        Err(Status::resource_exhausted("too many large requests are in flight; try again in a moment"))
+                    }
                 }
             });
             Body::new(axum::body::Body::from_stream(chunks))

@@ -32,10 +32,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const AUTHORIZATION: &str = "authorization";
 
 // What to do if somebody is there, but not trusted or not trusting.
-const OTHER_NODE: &str = "Check the address, and that each server has the certificate of its own name.";
-const NO_TLS: &str =
-    "Check the address. All servers of a cluster need certificates, or none; `weir certificates` makes them.";
-const OTHER_CA: &str = "Both ends need the CA of one cluster (security.ca, or --ca), and certificates of it that are valid by their clocks.";
+const OTHER_NODE: &str = "Check the address, and that each server uses the certificate issued for its own name.";
+const NO_TLS: &str = "Check the address. Either all servers of a cluster use certificates, or none does; `weir certificates` \
+     creates them.";
+const OTHER_CA: &str = "Both ends must trust the same CA (security.ca, or --ca), and their certificates must be issued by it and \
+     be valid according to both clocks.";
 
 /// A process is one node or one user, wherever in it a connection is made.
 static OWN: RwLock<Credentials> = RwLock::new(Credentials::NONE);
@@ -76,7 +77,7 @@ impl Credentials {
     /// `INVALID_ARGUMENT` if it cannot be one.
     pub fn with_token(self, token: &str) -> Result<Self> {
         let mut token: AsciiMetadataValue = format!("Bearer {}", token.trim()).parse().map_err(|_| {
-            Error::invalid("the token has characters that no token has").with_hint("A token is one line of ASCII.")
+            Error::invalid("the token contains invalid characters").with_hint("A token is one line of ASCII.")
         })?;
         token.set_sensitive(true);
         Ok(Self { token: Some(token), ..self })
@@ -123,7 +124,7 @@ impl Dial {
     pub fn new(whom: impl Into<Whom>, address: &str) -> Result<Self> {
         let whom = whom.into();
         let malformed =
-            || Error::invalid(format!("{address:?} is not an address of {whom}")).with_hint("Write HOST:PORT.");
+            || Error::invalid(format!("{address:?} is not a valid address for {whom}")).with_hint("Write HOST:PORT.");
         let bare = address.split_once("://").map_or(address, |(_, bare)| bare);
         let endpoint = Endpoint::from_shared(format!("http://{bare}")).map_err(|_| malformed())?;
         let host = endpoint.uri().host().ok_or_else(malformed)?;
@@ -190,7 +191,7 @@ impl Dial {
         tower::util::BoxService::new(tower::service_fn(move |_| {
             let target = target.clone();
             async move {
-                let late = |_| target.unreachable(format!("no answer within {} ms", target.timeout.as_millis()));
+                let late = |_| target.unreachable(format!("no response within {} ms", target.timeout.as_millis()));
                 tokio::time::timeout(target.timeout, target.open()).await.map_err(late)?.map(TokioIo::new)
             }
         }))
@@ -230,7 +231,9 @@ impl Target {
             }
             node => {
                 let node = node.map_or_else(|| "no node".to_owned(), |node| node.to_string());
-                Err(self.unreachable(format!("what answers there has the certificate of {node}")).with_hint(OTHER_NODE))
+                Err(self
+                    .unreachable(format!("the server at that address has the certificate of {node}"))
+                    .with_hint(OTHER_NODE))
             }
         }
     }
@@ -252,12 +255,14 @@ impl Target {
                 return Ok(Connection::new(Box::new(stream), peer, None));
             }
         }
-        Err(self.unreachable("what answers there does not speak TLS").with_hint(NO_TLS))
+        Err(self.unreachable("the server at that address does not use TLS").with_hint(NO_TLS))
     }
 
     fn distrust(&self, refusal: &rustls::Error) -> Error {
         let why = match refusal {
-            rustls::Error::AlertReceived(alert) => format!("it refuses the certificate of this process: {alert:?}"),
+            rustls::Error::AlertReceived(alert) => {
+                format!("the server rejected the certificate of this process: {alert:?}")
+            }
             other => other.to_string(),
         };
         self.unreachable(why).with_hint(OTHER_CA)
@@ -267,9 +272,10 @@ impl Target {
         let Self { whom, address, .. } = self;
         let hint = match whom {
             Whom::Node(NodeName::Store) => {
-                "Check that weir-store runs there. JobManagers and their jobs take its address from store_address (--store)."
+                "Check that weir-store is running there. JobManagers and their jobs get its address from \
+                 store_address (--store)."
             }
-            _ => "Check that it runs, and that this machine reaches it at that address.",
+            _ => "Check that it is running, and that this machine can reach it at that address.",
         };
         Error::unavailable(format!("could not reach {whom} at {address}")).with_detail(why.to_string()).with_hint(hint)
     }

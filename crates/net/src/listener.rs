@@ -65,11 +65,15 @@ impl Listener {
             let (code, hint) = match error.kind() {
                 ErrorKind::AddrInUse => (
                     Code::FailedPrecondition,
-                    format!("Another process uses that port. Stop it, or choose another with --set {key}=HOST:PORT; port 0 takes any that is free."),
+                    format!(
+                        "Another process uses that port. Stop it, or choose another with --set {key}=HOST:PORT; \
+                         port 0 selects a free port."
+                    ),
                 ),
-                ErrorKind::PermissionDenied => {
-                    (Code::FailedPrecondition, format!("Ports below 1024 need privileges; choose another with --set {key}=HOST:PORT."))
-                }
+                ErrorKind::PermissionDenied => (
+                    Code::FailedPrecondition,
+                    format!("Ports below 1024 need privileges; choose another with --set {key}=HOST:PORT."),
+                ),
                 _ => (Code::InvalidArgument, format!("{key} must be HOST:PORT with an address of this machine.")),
             };
             Error::new(code, message).with_detail(error.to_string()).with_hint(hint)
@@ -82,7 +86,7 @@ impl Listener {
     /// # Errors
     /// `IO`.
     pub fn address(&self) -> Result<SocketAddr> {
-        self.socket.local_addr().map_err(|error| Error::io("could not read a listener's own address", &error))
+        self.socket.local_addr().map_err(|error| Error::io("could not get a listener's local address", &error))
     }
 
     /// Whether it has certificates.
@@ -193,7 +197,7 @@ where
             Err(error) => {
                 failures = failures.saturating_add(1);
                 if failures.is_power_of_two() {
-                    tracing::warn!(%error, failures, "could not take a connection");
+                    tracing::warn!(%error, failures, "could not accept a connection");
                 }
                 pause().await;
             }

@@ -56,8 +56,9 @@ impl FromStr for NodeName {
             _ => None,
         };
         name.ok_or_else(|| {
-            Error::invalid(format!("{text:?} is not the name of a node"))
-                .with_hint("Write store, jobmanager/N with its number, or taskmanager/ID with its id.")
+            Error::invalid(format!("{text:?} is not a valid node name")).with_hint(
+                "Use store, jobmanager/N (the JobManager's number) or taskmanager/ID (the TaskManager's id).",
+            )
         })
     }
 }

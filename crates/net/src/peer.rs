@@ -28,7 +28,7 @@ impl Peer {
     /// # Errors
     /// `INTERNAL` if the request has not come through a [`Listener`](crate::Listener): nobody is let in for that.
     pub fn of(extensions: &tonic::Extensions) -> Result<&Self> {
-        extensions.get().ok_or_else(|| Error::internal("a request has come from nowhere"))
+        extensions.get().ok_or_else(|| Error::internal("a request has no peer information"))
     }
 
     /// Whether it is on this machine, and the connection never leaves it.
@@ -49,12 +49,13 @@ impl Peer {
         let refusal = match &self.node {
             Some(node) if whom.includes(node) => return Ok(()),
             None if !self.secured || self.is_local_admin() => return Ok(()),
-            Some(node) => Error::new(Code::PermissionDenied, format!("{node} may not speak as {whom}")),
-            None => Error::new(Code::Unauthenticated, format!("only its certificate proves that a caller is {whom}")),
+            Some(node) => Error::new(Code::PermissionDenied, format!("{node} may not act as {whom}")),
+            None => Error::new(Code::Unauthenticated, format!("a certificate is required to authenticate as {whom}")),
         };
         metrics::counter!("weir_node_calls_refused_total").increment(1);
         Err(refusal.with_detail(format!("the call came from {}", self.address)).with_hint(
-            "Give each server the certificate of its own name, as security.certificate; `weir certificates` makes them.",
+            "Set security.certificate of each server to the certificate issued for its own name; `weir \
+             certificates` creates them.",
         ))
     }
 }

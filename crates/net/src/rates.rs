@@ -16,7 +16,7 @@ const CALLS_PER_SECOND: u32 = 2000;
 const CALLS_BURST: u32 = 10_000;
 /// What is said to one who has made more.
 pub(crate) const TOO_MANY_CALLS: &str =
-    "more than 2000 calls a second have come from this address or user; call less often";
+    "rate limit exceeded: more than 2000 calls a second from this address or user; call less often";
 
 /// A rate for each origin; clones count together.
 #[derive(Clone, Debug)]

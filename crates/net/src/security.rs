@@ -48,8 +48,9 @@ impl Security {
     pub fn warning(&self, what: &str) -> Option<String> {
         (!self.is_on()).then(|| {
             format!(
-                "not secured: whoever reaches its ports, any user of its machine included, can {what}, and nothing is \
-                 encrypted; `weir certificates DIR` makes the files and prints the settings that change that"
+                "not secured: anyone who can reach its ports, including any local user, can {what}, and nothing \
+                 is encrypted; to secure it, run `weir certificates DIR`, which creates the files and prints \
+                 the settings"
             )
         })
     }
@@ -63,8 +64,8 @@ impl Security {
             (Some(ca), Some(certificate)) => (ca.clone(), certificate.clone()),
             _ if !self.is_on() => return Ok(None),
             _ => {
-                return Err(Error::invalid("security.ca and security.certificate are needed together")
-                    .with_hint("`weir certificates DIR` makes both, and prints the settings."));
+                return Err(Error::invalid("security.ca and security.certificate must be set together")
+                    .with_hint("`weir certificates DIR` creates both files and prints the settings."));
             }
         };
         let key = self.key.clone().unwrap_or_else(|| certificate.clone());
@@ -75,9 +76,12 @@ impl Security {
             }
             name => {
                 let name = name.map_or_else(|| "nobody".to_owned(), |name| name.to_string());
-                Err(Error::invalid(format!("this is {whom}, but its certificate is that of {name}"))
+                Err(Error::invalid(format!("this is {whom}, but its certificate was issued for {name}"))
                     .with_detail(format!("security.certificate is {}", certificate.display()))
-                    .with_hint("Give each server the certificate of its own name; `weir certificates` makes them."))
+                    .with_hint(
+                        "Give each server the certificate issued for its own name; `weir certificates` creates \
+                         them.",
+                    ))
             }
         }
     }

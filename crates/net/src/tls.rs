@@ -77,18 +77,18 @@ impl Tls {
         if stamps != state.stamps {
             let loaded = self.files.load().and_then(|loaded| match loaded.name == state.loaded.name {
                 true => Ok(loaded),
-                false => Err(Error::invalid("the new certificate is that of another node")),
+                false => Err(Error::invalid("the new certificate was issued for another node")),
             });
             match loaded {
                 Ok(loaded) => {
-                    tracing::info!("certificates read again");
+                    tracing::info!("certificates reloaded");
                     metrics::counter!("weir_certificate_reloads_total", "outcome" => "taken").increment(1);
                     (state.loaded, state.stamps) = (Arc::new(loaded), stamps);
                 }
                 // They are tried again all the same: a certificate may become valid.
                 Err(_) if stamps == state.refused => {}
                 Err(error) => {
-                    tracing::warn!(%error, "certificates have changed, but the earlier ones stay in use");
+                    tracing::warn!(%error, "could not reload the changed certificates; the previous ones remain in use");
                     metrics::counter!("weir_certificate_reloads_total", "outcome" => "refused").increment(1);
                     state.refused = stamps;
                 }
@@ -116,7 +116,7 @@ impl Files {
         let provider = provider();
         let mut roots = RootCertStore::empty();
         for authority in certificates(&self.ca)? {
-            roots.add(authority).map_err(|error| unfit(&self.ca, "is not the certificate of a CA", error))?;
+            roots.add(authority).map_err(|error| unfit(&self.ca, "is not a CA certificate", error))?;
         }
         let roots = Arc::new(roots);
         let verifier =
@@ -138,14 +138,19 @@ impl Files {
 
         let chain = certificates(certificate)?;
         let private =
-            PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unfit(key, "holds no private key", error))?;
-        let not_valid = |error| unfit(certificate, &format!("is not valid by the CA in {}", self.ca.display()), error);
+            PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|error| unfit(key, "contains no private key", error))?;
+        let not_valid =
+            |error| unfit(certificate, &format!("failed validation against the CA in {}", self.ca.display()), error);
         verifier.check(&chain[0], &chain[1..], UnixTime::now()).map_err(not_valid)?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).allow_unauthenticated();
         let clients = clients.build().map_err(unusable)?;
         clients.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(not_valid)?;
         let name = NodeName::of(&chain[0]).ok_or_else(|| {
-            unfit(certificate, "names no node", "it needs one subject alternative name such as URI:weir://jobmanager/1")
+            unfit(
+                certificate,
+                "contains no node name",
+                "it needs one subject alternative name such as URI:weir://jobmanager/1",
+            )
         })?;
         let other_key = |error| unfit(key, &format!("is not the key of {}", certificate.display()), error);
         let mut server = ServerConfig::builder_with_provider(provider)
@@ -175,8 +180,8 @@ fn provider() -> Arc<CryptoProvider> {
 /// The certificates in a file: one at least.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    match found.map_err(|error| unfit(path, "is not in PEM", error))? {
-        found if found.is_empty() => Err(unfit(path, "holds no certificate", "there is no BEGIN CERTIFICATE in it")),
+    match found.map_err(|error| unfit(path, "is not in PEM format", error))? {
+        found if found.is_empty() => Err(unfit(path, "contains no certificate", "there is no BEGIN CERTIFICATE in it")),
         found => Ok(found),
     }
 }
@@ -184,7 +189,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).map_err(|error| {
         Error::io(format!("could not read {}", path.display()), &error).with_hint(
-            "`weir certificates DIR` makes certificates; the user of this process must be able to read them.",
+            "`weir certificates DIR` creates certificates; the user of this process must be able to read them.",
         )
     })
 }
@@ -192,11 +197,11 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 fn unfit(path: &Path, what: &str, why: impl ToString) -> Error {
     Error::invalid(format!("{} {what}", path.display()))
         .with_detail(why.to_string())
-        .with_hint("`weir certificates DIR` makes and renews a cluster's certificates.")
+        .with_hint("`weir certificates DIR` creates and renews a cluster's certificates.")
 }
 
 fn unusable(why: impl ToString) -> Error {
-    Error::internal("TLS cannot be set up").with_detail(why.to_string())
+    Error::internal("could not set up TLS").with_detail(why.to_string())
 }
 
 /// Takes every server that the CA vouches for, under whichever host name it was reached. Which node it is, the dial checks before it

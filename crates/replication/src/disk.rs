@@ -131,7 +131,7 @@ impl Disk {
             Err(error) => return Err(failed("read", &path, &error)),
         };
         let rest = file.strip_prefix(&SNAPSHOT_MAGIC).ok_or_else(|| damaged("it is not a snapshot of this version"))?;
-        let (checksum, body) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is cut short"))?;
+        let (checksum, body) = rest.split_first_chunk::<4>().ok_or_else(|| damaged("it is truncated"))?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
             return Err(damaged("its checksum does not match"));
         }
@@ -164,7 +164,7 @@ fn read_log(files: &dyn Files, name: &str) -> Result<(Vec<Record>, Vec<u8>)> {
     let mut file = files.read(name).map_err(|error| failed("read", &path, &error))?;
     let (records, whole) = wal::decode(&path, &file)?;
     if whole < file.len() {
-        tracing::warn!(path = %path.display(), offset = whole, bytes = file.len() - whole, "cut off a torn raft record");
+        tracing::warn!(path = %path.display(), offset = whole, bytes = file.len() - whole, "truncated a torn raft record");
         file.truncate(whole);
     }
     if records.first().is_none_or(|record| record.base.is_none()) {

@@ -12,7 +12,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[non_exhaustive]
 pub enum Error {
     /// Another member leads, or none; the proposal was not and will not be applied.
-    #[error("this node does not lead the group")]
+    #[error("this node is not the leader of the group")]
     NotLeader {
         /// Who leads, as far as this node knows.
         leader: Option<NodeId>,
@@ -33,7 +33,7 @@ pub enum Error {
         bytes_max: usize,
     },
     /// The membership cannot be changed like that now, for example because another change is under way.
-    #[error("the membership change was refused: {0}")]
+    #[error("the membership change was rejected: {0}")]
     ChangeRefused(String),
 }
 
@@ -44,9 +44,7 @@ impl From<Error> for weir_types::Error {
             Error::NotLeader { leader: Some(leader) } => {
                 Self::unavailable(message).with_detail(format!("member {leader} leads"))
             }
-            Error::NotLeader { leader: None } => {
-                Self::unavailable(message).with_detail("no member leads at the moment")
-            }
+            Error::NotLeader { leader: None } => Self::unavailable(message).with_detail("there is currently no leader"),
             Error::OutcomeUnknown | Error::Stopped => Self::unavailable(message),
             Error::TooLarge { .. } => Self::invalid(message),
             Error::ChangeRefused(_) => Self::new(Code::FailedPrecondition, message),

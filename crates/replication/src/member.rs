@@ -134,7 +134,7 @@ impl<M: StateMachine> Member<M> {
             machine.restore(&snapshot.data)?;
         }
         let raft = RawNode::new(&raft_config(config, &store), store, &logger())
-            .map_err(|error| UserError::invalid("raft refused its configuration").with_detail(error.to_string()))?;
+            .map_err(|error| UserError::invalid("invalid raft configuration").with_detail(error.to_string()))?;
         let machine = Arc::new(RwLock::new(machine));
         let (status, watching) = watch::channel(Status {
             role: Role::Follower,
@@ -168,7 +168,7 @@ impl<M: StateMachine> Member<M> {
             dropped: 0,
         };
         if member.is_alone() {
-            member.raft.campaign().map_err(|error| broken("could not stand for election", &error))?;
+            member.raft.campaign().map_err(|error| broken("could not start an election", &error))?;
         }
         Ok((member, shared))
     }
@@ -248,7 +248,7 @@ impl<M: StateMachine> Member<M> {
     fn hand_over(&mut self) {
         let successor = self.successor();
         if let Some(successor) = successor {
-            tracing::info!(successor, "handing over the leadership");
+            tracing::info!(successor, "transferring leadership");
             self.raft.transfer_leader(successor);
         }
         self.stopping.get_or_insert(if successor.is_some() { self.election_ticks } else { 0 });
@@ -290,7 +290,7 @@ impl<M: StateMachine> Member<M> {
                     self.raft.report_snapshot(by, SnapshotStatus::Finish);
                 }
             }
-            None => self.drop_message(raft::INVALID_ID, "it is of no known version"),
+            None => self.drop_message(raft::INVALID_ID, "its version is unknown"),
         }
     }
 
@@ -300,13 +300,13 @@ impl<M: StateMachine> Member<M> {
             return self.drop_message(sent_by.unwrap_or(raft::INVALID_ID), "it does not parse");
         };
         if let Some(sender) = sent_by.filter(|sender| *sender != message.from) {
-            return self.drop_message(sender, "it bears the name of another member");
+            return self.drop_message(sender, "it claims to be from another member");
         }
         if let Err(why) = screen::check(&self.raft.raft, &message) {
             return self.drop_message(message.from, why);
         }
         if let Err(error) = self.raft.step(message) {
-            tracing::debug!(%error, "raft refused a message");
+            tracing::debug!(%error, "raft rejected a message");
         }
     }
 
@@ -348,7 +348,7 @@ impl<M: StateMachine> Member<M> {
         let commit = self.raft.raft.raft_log.committed;
         let compaction = self.compaction;
         self.raft.mut_store().compact(index, commit, data, &compaction)?;
-        tracing::debug!(index, bytes, log_bytes, "replaced the raft log by a snapshot");
+        tracing::debug!(index, bytes, log_bytes, "compacted the raft log into a snapshot");
         Ok(())
     }
 

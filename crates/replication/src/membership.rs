@@ -77,7 +77,7 @@ impl<M: StateMachine> Member<M> {
         }
         // Raft would turn a change into an empty entry, and report success, while another one is not applied yet.
         if self.raft.raft.has_pending_conf() || self.changing.is_some() {
-            return Err(Error::ChangeRefused("another one is under way".to_owned()));
+            return Err(Error::ChangeRefused("another change is in progress".to_owned()));
         }
         let conf = self.raft.store().conf();
         match change {
@@ -89,7 +89,7 @@ impl<M: StateMachine> Member<M> {
                 Ok(true)
             }
             MemberChange::Remove(member) if conf.voters == [member.get()] => {
-                Err(Error::ChangeRefused("it would remove the only member that votes".to_owned()))
+                Err(Error::ChangeRefused("it would remove the only voting member".to_owned()))
             }
             MemberChange::Remove(member) => {
                 Ok(conf.voters.contains(&member.get()) || conf.learners.contains(&member.get()))
@@ -138,10 +138,10 @@ impl<M: StateMachine> Member<M> {
         if let Some(late) = self.changing.take_if(|changing| changing.ticks_left == 0) {
             let error = match late.change {
                 MemberChange::Add(member) => {
-                    format!("member {member} has not caught up in time and stays without a vote")
+                    format!("member {member} has not caught up in time and remains a non-voting member")
                 }
                 MemberChange::Remove(member) => {
-                    format!("without member {member} there would be no majority of members that answer")
+                    format!("without member {member}, the reachable members would not form a majority")
                 }
             };
             answer(late.reply, Err(Error::ChangeRefused(error)));

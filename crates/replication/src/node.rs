@@ -189,7 +189,7 @@ impl<M: StateMachine> Node<M> {
     pub fn start(config: Config, dir: &Path, machine: M, transport: impl Transport) -> UserResult<Self> {
         if !config.founders.is_empty() && !config.founders.contains(&config.id) {
             return Err(UserError::invalid(format!(
-                "raft member {} is not among the founders of its group",
+                "raft member {} is not one of the initial members of its group",
                 config.id
             )));
         }

@@ -163,7 +163,7 @@ impl<M: StateMachine> Member<M> {
             return Ok(());
         }
         let damaged = |error: protobuf::ProtobufError| {
-            UserError::new(Code::Corrupt, format!("raft entry {} is no membership change", entry.index))
+            UserError::new(Code::Corrupt, format!("raft entry {} is not a valid membership change", entry.index))
                 .with_detail(error.to_string())
         };
         let conf = if entry.get_entry_type() == EntryType::EntryConfChange {

@@ -31,23 +31,25 @@ pub fn sender(message: &Bytes) -> Option<NodeId> {
 pub(crate) fn check(raft: &Raft<Store>, message: &Message) -> Result<(), &'static str> {
     let Message { from, to, term, index, log_term, commit, reject, reject_hint, .. } = *message;
     require(to == raft.id, "it is for another member")?;
-    require(from != 0 && from != raft.id, "it is from no other member")?;
+    require(from != 0 && from != raft.id, "its sender id is zero or this member's own")?;
     require(term != 0, "it has no term")?;
     require(
         [term, index, log_term, commit, reject_hint].iter().all(|number| *number < NUMBER_MAX),
         "a number is too large",
     )?;
     let unused = message.request_snapshot == 0 && message.priority == 0 && message.deprecated_priority == 0;
-    require(unused, "it uses what no member uses")?;
+    require(unused, "it sets unsupported fields")?;
     // Of an earlier term raft reads nothing but the sender, whom it tells that the term is over.
     let is_stale = term < raft.term;
     let last = raft.raft_log.last_index();
     match message.get_msg_type() {
-        MessageType::MsgHeartbeat => require(is_stale || commit <= last, "it commits what is not in this log"),
+        MessageType::MsgHeartbeat => {
+            require(is_stale || commit <= last, "its commit index is past the end of this log")
+        }
         MessageType::MsgAppend => check_entries(message),
         MessageType::MsgAppendResponse => {
             let counts = term == raft.term && raft.state == StateRole::Leader && !reject;
-            require(!counts || index <= last, "it confirms what is not in this log")
+            require(!counts || index <= last, "it acknowledges an index past the end of this log")
         }
         MessageType::MsgSnapshot => check_snapshot(raft, message),
         MessageType::MsgHeartbeatResponse
@@ -57,13 +59,13 @@ pub(crate) fn check(raft: &Raft<Store>, message: &Message) -> Result<(), &'stati
         | MessageType::MsgRequestPreVoteResponse
         | MessageType::MsgTimeoutNow => Ok(()),
         // Proposals, reads and handing over are the leader's own business: no member passes them on.
-        _ => Err("no member sends its kind"),
+        _ => Err("its message type is unexpected"),
     }
 }
 
 fn check_entries(message: &Message) -> Result<(), &'static str> {
     // Raft takes 0 for the term of whatever is not in its log.
-    require((message.index == 0) == (message.log_term == 0), "it follows an entry without a term")?;
+    require((message.index == 0) == (message.log_term == 0), "its previous log index and term are inconsistent")?;
     let mut earliest = message.log_term.max(1);
     for (index, entry) in (message.index + 1..).zip(&message.entries) {
         require(
@@ -76,7 +78,7 @@ fn check_entries(message: &Message) -> Result<(), &'static str> {
             EntryType::EntryConfChange => ConfChange::parse_from_bytes(&entry.data).is_ok(),
             EntryType::EntryConfChangeV2 => false,
         };
-        require(is_known, "an entry is no change of members")?;
+        require(is_known, "an entry is not a valid membership change")?;
     }
     Ok(())
 }
@@ -84,18 +86,18 @@ fn check_entries(message: &Message) -> Result<(), &'static str> {
 fn check_snapshot(raft: &Raft<Store>, message: &Message) -> Result<(), &'static str> {
     let snapshot = message.get_snapshot().get_metadata();
     let has_place = (1..NUMBER_MAX).contains(&snapshot.index) && (1..=message.term).contains(&snapshot.term);
-    require(has_place, "its snapshot has no place in a log")?;
+    require(has_place, "its snapshot has an invalid index or term")?;
     let log = &raft.raft_log;
     require(
         snapshot.index != log.committed || log.match_term(snapshot.index, snapshot.term),
-        "it replaces what is committed",
+        "its snapshot conflicts with a committed entry",
     )?;
     let conf = snapshot.get_conf_state();
     let members: BTreeSet<u64> = conf.voters.iter().chain(&conf.learners).copied().filter(|id| *id != 0).collect();
     // Members change one at a time, never jointly.
     let is_joint = !conf.voters_outgoing.is_empty() || !conf.learners_next.is_empty() || conf.auto_leave;
     let is_group = !conf.voters.is_empty() && members.len() == conf.voters.len() + conf.learners.len() && !is_joint;
-    require(is_group, "the members in its snapshot are no group")
+    require(is_group, "its snapshot has an invalid membership")
 }
 
 fn require(holds: bool, otherwise: &'static str) -> Result<(), &'static str> {
@@ -135,24 +137,24 @@ mod tests {
         let cases = [
             (
                 Message { commit: last + 1, ..to_follower(MessageType::MsgHeartbeat) },
-                "it commits what is not in this log",
+                "its commit index is past the end of this log",
             ),
-            (to_leader(MessageType::MsgPropose), "no member sends its kind"),
-            (to_leader(MessageType::MsgReadIndex), "no member sends its kind"),
+            (to_leader(MessageType::MsgPropose), "its message type is unexpected"),
+            (to_leader(MessageType::MsgReadIndex), "its message type is unexpected"),
             (Message { term: 0, ..to_leader(MessageType::MsgRequestVote) }, "it has no term"),
             (
                 Message { index: last + 1, ..to_leader(MessageType::MsgAppendResponse) },
-                "it confirms what is not in this log",
+                "it acknowledges an index past the end of this log",
             ),
             (
                 Message { index: last + 9, commit: last + 9, ..to_follower(MessageType::MsgAppend) },
-                "it follows an entry without a term",
+                "its previous log index and term are inconsistent",
             ),
             (
                 Message { index: last, log_term: term, entries, ..to_follower(MessageType::MsgAppend) },
                 "its entries are out of order",
             ),
-            (snapshot, "the members in its snapshot are no group"),
+            (snapshot, "its snapshot has an invalid membership"),
         ];
         for (message, why) in cases {
             assert_eq!(check(&group.members[message.to as usize - 1].raft.raft, &message), Err(why));

@@ -116,7 +116,7 @@ fn section(
 /// `CORRUPT`, naming the file and the offset of the frame.
 pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<(Vec<Record>, usize)> {
     if file.get(..MAGIC.len()) != Some(&MAGIC) {
-        return Err(corrupt(path, 0, "it does not start as a raft log of this version does"));
+        return Err(corrupt(path, 0, "it does not start with a raft log header of this version"));
     }
     let (mut records, mut offset) = (Vec::new(), MAGIC.len());
     while offset < file.len() {
@@ -211,12 +211,16 @@ fn parse(mut payload: &[u8]) -> std::result::Result<Record, String> {
     let mut record = Record::default();
     while let Some((tag, rest)) = payload.split_first() {
         let (length, rest) = rest.split_first_chunk::<4>().ok_or("a section has no length")?;
-        let body = rest.get(..u32::from_le_bytes(*length) as usize).ok_or("a section is cut short")?;
+        let body = rest.get(..u32::from_le_bytes(*length) as usize).ok_or("a section is truncated")?;
         payload = &rest[body.len()..];
         match *tag {
             SECTION_BASE => {
-                let (numbers, []) = body.as_chunks::<8>() else { return Err("a base is cut short".into()) };
-                let [index, term, snapshot_index] = numbers else { return Err("a base is cut short".into()) };
+                let (numbers, []) = body.as_chunks::<8>() else {
+                    return Err("a base section has the wrong length".into());
+                };
+                let [index, term, snapshot_index] = numbers else {
+                    return Err("a base section has the wrong length".into());
+                };
                 record.base = Some(Base {
                     before: Position { index: u64::from_le_bytes(*index), term: u64::from_le_bytes(*term) },
                     snapshot_index: u64::from_le_bytes(*snapshot_index),
@@ -224,11 +228,11 @@ fn parse(mut payload: &[u8]) -> std::result::Result<Record, String> {
             }
             SECTION_HARD_STATE => record.hard_state = Some(message(body)?),
             SECTION_MEMBERS => {
-                let (index, conf) = body.split_first_chunk::<8>().ok_or("a membership is cut short")?;
+                let (index, conf) = body.split_first_chunk::<8>().ok_or("a membership section is truncated")?;
                 record.members = Some(Members { index: u64::from_le_bytes(*index), conf: message(conf)? });
             }
             SECTION_ENTRY => record.entries.push(message(body)?),
-            other => return Err(format!("section {other} is of a newer version")),
+            other => return Err(format!("section {other} was written by a newer version")),
         }
     }
     Ok(record)

@@ -12,7 +12,7 @@ pub const VARIABLE: &str = "WEIR_FAIL_POINT";
 pub fn reach(name: &str) {
     let Ok(wanted) = std::env::var(VARIABLE) else { return };
     if let Some(proof) = proof(&wanted, name) {
-        tracing::error!(fail_point = name, "ending here, as a test wants it");
+        tracing::error!(fail_point = name, "exiting at a test fail point");
         // Without the file the test fails: that is all that can be done about an error here.
         let _written = std::fs::write(proof, name);
         std::process::abort();

@@ -92,7 +92,7 @@ pub async fn serve(
         }
     }
     if tokio::time::timeout(DRAIN_TIMEOUT, server).await.is_err() {
-        tracing::debug!("open http requests were cut off");
+        tracing::debug!("open http requests were aborted");
     }
     Ok(())
 }

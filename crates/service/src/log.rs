@@ -93,8 +93,8 @@ fn directives(filter: &str) -> Result<String> {
     });
     let read = read.collect::<Option<Vec<String>>>().map(|parts| parts.join(","));
     read.filter(|read| !read.is_empty() && EnvFilter::try_new(read).is_ok()).ok_or_else(|| {
-        Error::invalid(format!("{filter:?} does not say what to log")).with_hint(format!(
-            "Levels are {}; info,weir_replication=debug gives one module another one.",
+        Error::invalid(format!("{filter:?} is not a valid log filter")).with_hint(format!(
+            "Levels are {}; info,weir_replication=debug sets a different level for one module.",
             LEVELS.join(", ")
         ))
     })

@@ -103,7 +103,7 @@ async fn next(terminate: &mut Signal, interrupt: &mut Signal) -> Received {
 /// be missed, hence the comparison.
 fn follow_parent(parent: u32) -> Result<()> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
-        .map_err(|error| Error::io("could not follow the parent process", &error.into()))?;
+        .map_err(|error| Error::io("could not monitor the parent process", &error.into()))?;
     if std::os::unix::process::parent_id() != parent {
         return Err(Error::new(weir_types::Code::Cancelled, format!("the parent process {parent} is gone")));
     }

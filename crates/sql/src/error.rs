@@ -54,7 +54,7 @@ pub(crate) fn syntax(error: ParserError, fallback: Location) -> Error {
     let late = message.ends_with("found: SYSTEM_TIME");
     let error = invalid(location, message);
     if late {
-        error.with_hint("FOR SYSTEM_TIME AS OF follows the name of a table or view: CREATE VIEW for the subquery.")
+        error.with_hint("FOR SYSTEM_TIME AS OF must follow a table or view name: use CREATE VIEW for the subquery.")
     } else {
         error
     }

@@ -332,7 +332,7 @@ impl<'a> Planner<'a> {
                 && weir_types::partition::parse_key(key).is_none()
             {
                 let what = format!("metadata column {} of table {} cannot be written", column.name, table.name);
-                return Err(invalid(at, what).with_hint("Declare it METADATA … VIRTUAL: then it is only read."));
+                return Err(invalid(at, what).with_hint("Declare it METADATA … VIRTUAL to make it read-only."));
             }
         }
         Ok(table)
@@ -522,14 +522,14 @@ fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<ColumnSou
     let selected = insert.columns.iter().enumerate().map(|(index, name)| (name, ColumnSource::Selected(index)));
     for (name, source) in given.chain(selected) {
         let Some(position) = writable.iter().position(|column| column.name == name.value) else {
-            let error = invalid(name.span.start, format!("column {} is no column that can be written", name.value));
+            let error = invalid(name.span.start, format!("column {} is not a writable column", name.value));
             return Err(match nearest(&name.value, writable.iter().map(|column| column.name.as_str())) {
                 Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
                 None => error,
             });
         };
         if !matches!(std::mem::replace(&mut sources[position], source), ColumnSource::Nothing) {
-            return Err(invalid(name.span.start, format!("column {} is written twice", name.value)));
+            return Err(invalid(name.span.start, format!("column {} is specified twice", name.value)));
         }
     }
     if insert.columns.is_empty() {

@@ -51,19 +51,19 @@ type SpanKey = (&'static str, &'static str, fn(&mut Settings, u64) -> Option<()>
 
 /// Keys that take a text, beside those of restart strategies.
 const TEXTS: &[TextKey] = &[
-    ("parallelism.default", "a number from 1", |settings, value| {
+    ("parallelism.default", "a positive integer", |settings, value| {
         settings.options.parallelism = Parallelism::new(value.parse().ok()?).ok()?;
         Some(())
     }),
-    ("table.exec.resource.default-parallelism", "a number from 1", |settings, value| {
+    ("table.exec.resource.default-parallelism", "a positive integer", |settings, value| {
         settings.options.parallelism = Parallelism::new(value.parse().ok()?).ok()?;
         Some(())
     }),
-    ("parallelism.min", "a number from 1", |settings, value| {
+    ("parallelism.min", "a positive integer", |settings, value| {
         settings.options.parallelism_min = Some(Parallelism::new(value.parse().ok()?).ok()?);
         Some(())
     }),
-    ("pipeline.name", "a text", |settings, value| {
+    ("pipeline.name", "a string", |settings, value| {
         settings.name = Some(value.to_owned());
         Some(())
     }),
@@ -114,10 +114,10 @@ const TEXTS: &[TextKey] = &[
     ("execution.savepoint-restore-mode", CLAIM_MODES, claim_mode),
     (
         "execution.runtime-mode",
-        "'streaming': a job whose tables end does so too, with the results of a batch",
+        "'streaming': a job over bounded tables finishes with the same results as in batch mode",
         |_, value| value.eq_ignore_ascii_case("streaming").then_some(()),
     ),
-    ("sql-client.execution.result-mode", "a text", |_, _| Some(())),
+    ("sql-client.execution.result-mode", "a string", |_, _| Some(())),
     ("table.exec.sink.not-null-enforcer", "'ERROR' or 'DROP'", |settings, value| {
         settings.drops_nulls = value.eq_ignore_ascii_case("DROP");
         is_one_of(value, &["ERROR", "DROP"])
@@ -151,15 +151,15 @@ const TEXTS: &[TextKey] = &[
     ),
     (
         "table.exec.sink.type-length-enforcer",
-        "'IGNORE'; CAST(x AS VARCHAR(n)) cuts a text, and CAST(x AS CHAR(n)) fills it up too",
+        "'IGNORE'; CAST(x AS VARCHAR(n)) truncates a string, and CAST(x AS CHAR(n)) also pads it",
         |_, value| is_one_of(value, &["IGNORE"]),
     ),
     (
         "table.optimizer.non-deterministic-update.strategy",
-        "'IGNORE': what RAND, UUID and lookups give for a row may differ when the row is updated",
+        "'IGNORE': the results of RAND, UUID and lookups may differ when a row is updated",
         |_, value| is_one_of(value, &["IGNORE"]),
     ),
-    ("table.column-expansion-strategy", "'': * stands for all columns; name those that are wanted", |_, value| {
+    ("table.column-expansion-strategy", "'': * expands to all columns; list the columns that you need", |_, value| {
         value.is_empty().then_some(())
     }),
     ("table.exec.legacy-cast-behaviour", "'DISABLED'; TRY_CAST gives NULL where CAST fails", |_, value| {
@@ -167,7 +167,7 @@ const TEXTS: &[TextKey] = &[
     }),
     (
         "table.exec.source.cdc-events-duplicate",
-        "'false'; a table with 'changelog.mode' = 'upsert' takes each change for the newest version of its row",
+        "'false'; a table with 'changelog.mode' = 'upsert' treats each change as the latest version of its row",
         |_, value| is_one_of(value, &["false"]),
     ),
     ("table.exec.emit.early-fire.enabled", "'false'; CUMULATE gives early results", |_, value| {
@@ -312,7 +312,7 @@ impl Settings {
         settings.options.restart = settings.restart.strategy(&mut settings.warnings)?;
         let most = settings.options.parallelism;
         if let Some(least) = settings.options.parallelism_min.filter(|least| *least > most) {
-            let message = format!("the job is to have at least {least} subtasks, but its parallelism is {most}");
+            let message = format!("the job requires at least {least} subtasks, but its parallelism is {most}");
             return Err(Error::invalid(message).with_hint("Raise 'parallelism.default', or lower 'parallelism.min'."));
         }
         Ok(settings)

@@ -393,7 +393,10 @@ fn a_large_manifest_reads_back_piece_by_piece_and_damage_in_it_is_found() {
     assert_eq!(code(&text.replace("\"weir_snapshot\": 1", "\"weir_snapshot\": 2")), Code::Unsupported);
     fs::write(&path, "").unwrap();
     fs::File::options().write(true).open(&path).unwrap().set_len(1 << 30).unwrap();
-    assert_eq!(read_manifest(&store).unwrap_err().detail.unwrap(), "it is no JSON object around a content");
+    assert_eq!(
+        read_manifest(&store).unwrap_err().detail.unwrap(),
+        "it is not a JSON object that wraps the manifest's content"
+    );
 }
 
 #[test]

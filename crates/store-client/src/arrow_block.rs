@@ -56,10 +56,8 @@ fn refuse_dictionaries(schema: &Schema) -> Result<()> {
         .find(|field| matches!(field.data_type(), DataType::Dictionary(..) | DataType::RunEndEncoded(..)));
     match found {
         None => Ok(()),
-        Some(field) => {
-            Err(Error::new(Code::Unsupported, format!("column {:?} is encoded by dictionary", field.name()))
-                .with_hint("Use the plain type: a stored block has to be readable alone."))
-        }
+        Some(field) => Err(Error::new(Code::Unsupported, format!("column {:?} is dictionary-encoded", field.name()))
+            .with_hint("Use the plain type: a stored block must be self-contained.")),
     }
 }
 
@@ -99,7 +97,7 @@ pub fn decode_batch(block: &RecordBlock, schema: &SchemaRef, projection: Option<
     }
     let (metadata, body) = split(block.payload())?;
     let message = arrow_ipc::root_as_message(metadata).map_err(|error| malformed(error.to_string()))?;
-    let batch = message.header_as_record_batch().ok_or_else(|| malformed("the message is no record batch"))?;
+    let batch = message.header_as_record_batch().ok_or_else(|| malformed("the message is not a record batch"))?;
     let body = Buffer::from(block.payload().slice(body..));
     let (dictionaries, version) = (HashMap::new(), message.version());
     let decode = || {
@@ -109,8 +107,8 @@ pub fn decode_batch(block: &RecordBlock, schema: &SchemaRef, projection: Option<
     // Arrow's decoder asserts what it should check in a message from a peer.
     match std::panic::catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(batch)) => Ok(batch),
-        Ok(Err(error)) => Err(malformed("the rows do not fit the stream's schema").with_detail(error.to_string())),
-        Err(_) => Err(malformed("the rows are not encoded as Arrow IPC has it")),
+        Ok(Err(error)) => Err(malformed("the rows do not match the stream's schema").with_detail(error.to_string())),
+        Err(_) => Err(malformed("the rows are not valid Arrow IPC data")),
     }
 }
 
@@ -126,9 +124,9 @@ pub fn check_rows(block: &RecordBlock, schema: &SchemaRef) -> Result<()> {
 pub(crate) fn row_count(payload: &Bytes) -> Result<u32> {
     let (metadata, body) = split(payload)?;
     let message = arrow_ipc::root_as_message(metadata).map_err(|error| malformed(error.to_string()))?;
-    let batch = message.header_as_record_batch().ok_or_else(|| malformed("the message is no record batch"))?;
+    let batch = message.header_as_record_batch().ok_or_else(|| malformed("the message is not a record batch"))?;
     if message.bodyLength() != (payload.len() - body) as i64 {
-        return Err(malformed("the message's body is not as long as announced"));
+        return Err(malformed("the message's body does not have the declared length"));
     }
     let body_len = (payload.len() - body) as u64;
     let within = |buffer: &arrow_ipc::Buffer| {
@@ -136,9 +134,9 @@ pub(crate) fn row_count(payload: &Bytes) -> Result<u32> {
         matches!((start, len), (Ok(start), Ok(len)) if start.checked_add(len).is_some_and(|end| end <= body_len))
     };
     if batch.buffers().is_some_and(|buffers| !buffers.iter().all(within)) {
-        return Err(malformed("a column lies outside the message's body"));
+        return Err(malformed("a column is outside the message's body"));
     }
-    u32::try_from(batch.length()).map_err(|_| malformed("the message's row count is impossible"))
+    u32::try_from(batch.length()).map_err(|_| malformed("the message's row count is invalid"))
 }
 
 /// The metadata, and where the body begins.
@@ -150,7 +148,7 @@ fn split(payload: &[u8]) -> Result<(&[u8], usize)> {
     let metadata = usize::try_from(len).ok().and_then(|len| rest.get(..len));
     match metadata {
         Some(metadata) if [*m0, *m1, *m2, *m3] == CONTINUATION => Ok((metadata, PREFIX_LEN + metadata.len())),
-        _ => Err(malformed("the message is not encapsulated as Arrow IPC has it")),
+        _ => Err(malformed("the message is not an encapsulated Arrow IPC message")),
     }
 }
 

@@ -47,14 +47,14 @@ impl RecordBlock {
                 .with_hint(format!("Blocks hold at most {MAX_BLOCK_BYTES} bytes.")));
         }
         if crc32c::crc32c(&payload) != crc {
-            return Err(Error::new(Code::Corrupt, "the block was damaged on its way: its checksum does not match"));
+            return Err(Error::new(Code::Corrupt, "the block was damaged in transit: its checksum does not match"));
         }
         let counted = match format {
             RecordFormat::Bytes => Records::parse(&payload)?.len() as u32,
             RecordFormat::Arrow => crate::arrow_block::row_count(&payload)?,
         };
         if counted != record_count || counted == 0 {
-            return Err(malformed(format!("the block holds {counted} records where {record_count} were announced")));
+            return Err(malformed(format!("the block holds {counted} records, but declares {record_count}")));
         }
         Ok(Self { format, record_count, max_event_time_ms, crc, payload })
     }
@@ -133,7 +133,7 @@ pub struct Records<'a> {
 impl<'a> Records<'a> {
     fn parse(payload: &'a [u8]) -> Result<Self> {
         let [VERSION, flags, 0, 0, c0, c1, c2, c3, ..] = *payload else {
-            return Err(malformed("the block's header is of a version unknown to this build"));
+            return Err(malformed("the block's header has a version unknown to this build"));
         };
         if flags & !(FLAG_KEYS | FLAG_SPARSE_KEYS | FLAG_TIMES) != 0 {
             return Err(malformed("the block's header has flags unknown to this build"));
@@ -225,7 +225,7 @@ fn section<'a, const N: usize>(rest: &mut &'a [u8], count: usize, present: bool)
         return Ok(None);
     }
     let taken = count.checked_mul(N).and_then(|len| rest.split_at_checked(len));
-    let Some((bytes, behind)) = taken else { return Err(malformed("the block ends within its positions")) };
+    let Some((bytes, behind)) = taken else { return Err(malformed("the block's position table is truncated")) };
     *rest = behind;
     Ok(Some(bytes.as_chunks::<N>().0))
 }
@@ -266,8 +266,10 @@ impl RecordBlockBuilder {
     pub fn push(&mut self, key: Option<&[u8]>, value: &[u8], event_time_ms: Option<i64>) -> Result<()> {
         let key_bytes = key.unwrap_or_default();
         if self.encoded_len() + key_bytes.len() + value.len() + 17 > MAX_BLOCK_BYTES {
-            return Err(Error::invalid(format!("the record does not fit: a block holds {MAX_BLOCK_BYTES} bytes"))
-                .with_detail(format!("key of {} bytes, value of {} bytes", key_bytes.len(), value.len())));
+            return Err(Error::invalid(format!(
+                "the record is too large: a block holds at most {MAX_BLOCK_BYTES} bytes"
+            ))
+            .with_detail(format!("key of {} bytes, value of {} bytes", key_bytes.len(), value.len())));
         }
         let index = self.value_ends.len();
         if index.is_multiple_of(8) {

@@ -120,7 +120,8 @@ impl StoreClient {
         let mut client = self.clone();
         for (name, text) in more {
             let value = text.parse::<AsciiMetadataValue>();
-            let value = value.map_err(|_| Error::invalid(format!("{text:?} cannot be sent to a store")))?;
+            let value =
+                value.map_err(|_| Error::invalid(format!("{text:?} cannot be sent to a store in a request header")))?;
             client.authority.0.push((name, value));
         }
         Ok(client)
@@ -308,8 +309,7 @@ impl StoreClient {
         )
         .await?;
         let pin = |found: pb::StreamPin| {
-            let pin =
-                found.pin.ok_or_else(|| Error::internal("the store named a pin without saying anything of it"))?;
+            let pin = found.pin.ok_or_else(|| Error::internal("the store's reply has a pin entry without a pin"))?;
             Ok((found.stream.parse()?, pin.try_into()?))
         };
         reply.pins.into_iter().map(pin).collect()

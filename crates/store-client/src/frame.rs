@@ -203,7 +203,7 @@ impl FrameHeader {
         }
         let header_len = usize::from(u16_at(fixed, 8));
         if !(FIXED_HEADER_LEN..=MAX_HEADER_LEN).contains(&header_len) || !header_len.is_multiple_of(8) {
-            return Err(FrameProblem::Damaged("the frame header's length is impossible"));
+            return Err(FrameProblem::Damaged("the frame header's length is invalid"));
         }
         let Some(header) = bytes.get(..header_len) else { return Err(FrameProblem::Incomplete(header_len)) };
         if crc32c::crc32c(&header[CRC_FROM..]) != u32_at(fixed, 4) {

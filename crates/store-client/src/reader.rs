@@ -280,7 +280,7 @@ impl Reader {
         skipped: Vec<pb::OffsetRange>,
     ) -> Result<()> {
         let Some(mut next) = self.fetched.get(&partition).copied() else {
-            return Err(Error::internal(format!("the store sent partition {partition}, which was not asked for")));
+            return Err(Error::internal(format!("the store sent partition {partition}, which was not requested")));
         };
         self.ends.insert(partition, end);
         let until = self.until(partition);
@@ -305,7 +305,7 @@ impl Reader {
                 break;
             }
             if header.base_offset > next {
-                return Err(Error::internal(format!("the store left out offset {next} of partition {partition}")));
+                return Err(Error::internal(format!("the store skipped offset {next} of partition {partition}")));
             }
             let credit = header.frame_len() as u64;
             let last = until.map_or(header.end_offset(), |until| header.end_offset().min(until));
@@ -351,7 +351,7 @@ impl Reader {
             None => (now, Backoff::default()),
         };
         if self.retry.as_ref().is_none_or(|retry| retry.error != error) {
-            info!(stream = %self.stream, %error, "lost the store, trying again");
+            info!(stream = %self.stream, %error, "lost the connection to the store, retrying");
         }
         if self.options.give_up_after.is_some_and(|patience| now - since >= patience) {
             self.retry = None;
@@ -363,6 +363,9 @@ impl Reader {
 }
 
 fn damaged(partition: PartitionId, next: Offset, problem: &FrameProblem) -> Error {
-    Error::new(Code::Corrupt, format!("what the store sent of partition {partition} at offset {next} is damaged"))
-        .with_detail(format!("{problem:?}"))
+    Error::new(
+        Code::Corrupt,
+        format!("the data received from the store for partition {partition} at offset {next} is damaged"),
+    )
+    .with_detail(format!("{problem:?}"))
 }

@@ -44,8 +44,8 @@ impl ResumableProducer {
     /// meanwhile; `NOT_FOUND` for the stream.
     pub async fn open(client: &StoreClient, stream: &StreamName, name: ProducerId) -> Result<Self> {
         if name.as_str().contains('.') {
-            return Err(Error::invalid(format!("{name} cannot name a producer that is to be resumed"))
-                .with_hint("Leave the dots out."));
+            return Err(Error::invalid(format!("{name} is not a valid name for a resumable producer"))
+                .with_hint("Use a name without dots."));
         }
         let last = committed(client, stream, &name).await?.last().map_or(Epoch(0), |known| known.spec.epoch);
         let epoch = take_over(client, stream, &name, last).await?;
@@ -133,7 +133,7 @@ impl ResumableProducer {
         patiently(stream, || client.commit_transactions(stream, std::slice::from_ref(&id))).await?;
         match client.acknowledge_transactions(stream, &self.remembered).await {
             Ok(()) => self.remembered.clear(),
-            Err(error) => debug!(%stream, %error, "outcomes stay remembered until the next commit"),
+            Err(error) => debug!(%stream, %error, "could not acknowledge transactions, retrying at the next commit"),
         }
         self.remembered.push(id);
         self.position = position;
@@ -152,7 +152,7 @@ impl ResumableProducer {
         match patiently(&self.stream, fence).await {
             Ok(()) => Error::unavailable("the records since the last commit have to be appended again")
                 .with_detail(error.to_string())
-                .with_hint("Start the producer again: it goes on where it was."),
+                .with_hint("Restart the producer: it resumes from its last commit."),
             Err(fenced) => fenced,
         }
     }
@@ -205,7 +205,7 @@ pub async fn patiently<T, F: Future<Output = Result<T>>>(
             Err(error) if error.code.is_retryable() => {
                 let pause = backoff.failed();
                 if backoff.is_news() {
-                    warn!(%stream, %error, "the stream store does not answer, trying again");
+                    warn!(%stream, %error, "the stream store is not responding, retrying");
                 }
                 tokio::time::sleep(pause).await;
             }

@@ -137,7 +137,7 @@ impl LiveTransaction {
                     // Leases stand still while the store is down.
                     Err(error) if error.code.is_retryable() => {}
                     Err(error) => {
-                        warn!(%stream, transaction = %id, %error, "the transaction cannot be renewed");
+                        warn!(%stream, transaction = %id, %error, "could not renew the transaction's lease");
                         return;
                     }
                 }

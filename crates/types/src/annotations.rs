@@ -44,7 +44,7 @@ impl Annotations {
             check_text("a note", note, NOTE_BYTES_MAX)?;
         }
         if labels.len() > LABELS_MAX {
-            return Err(Error::invalid(format!("{} labels are more than {LABELS_MAX}", labels.len())));
+            return Err(Error::invalid(format!("too many labels: {}, but the maximum is {LABELS_MAX}", labels.len())));
         }
         for (key, value) in labels {
             check_name("label key", key)?;
@@ -81,7 +81,10 @@ impl Annotations {
 /// Text that is short and shows on one line of a terminal as it is.
 fn check_text(what: &str, text: &str, bytes_max: usize) -> Result<()> {
     if text.len() > bytes_max {
-        return Err(Error::invalid(format!("{what} of {} bytes is longer than {bytes_max}", text.len())));
+        return Err(Error::invalid(format!(
+            "{what} is too long: {} bytes, but the maximum is {bytes_max}",
+            text.len()
+        )));
     }
     if let Some(control) = text.chars().find(|character| character.is_control()) {
         return Err(Error::invalid(format!("{what} must not contain the control character {control:?}")));

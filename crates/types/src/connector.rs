@@ -475,7 +475,8 @@ pub const LATE_ROWS_TABLE: &str = "late-rows.table";
 static LATE_ROWS: OptionSpec = OptionSpec::optional(
     LATE_ROWS_TABLE,
     OptionKind::Table,
-    "a sink table of the same columns (or a subset by name) that receives the rows which came behind the watermark",
+    "a sink table with the same columns (or a subset by name) that receives late rows, which arrive after the \
+     watermark has passed them",
 );
 
 #[cfg(test)]

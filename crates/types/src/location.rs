@@ -9,10 +9,10 @@ use crate::{Code, Error, Result};
 pub fn path(location: &str) -> Result<&str> {
     match location.split_once("://") {
         Some(("file", path)) if path.starts_with('/') => Ok(path),
-        Some(("file", _)) => Err(Error::invalid(format!("{location:?} names a host, and no path"))
+        Some(("file", _)) => Err(Error::invalid(format!("{location:?} specifies a host instead of a path"))
             .with_hint("Write three slashes before an absolute path: file:///PATH.")),
         Some((scheme, _)) if !scheme.contains('/') => {
-            Err(Error::new(Code::Unsupported, format!("snapshots cannot be kept in {scheme}:// locations yet"))
+            Err(Error::new(Code::Unsupported, format!("snapshots cannot be stored in {scheme}:// locations yet"))
                 .with_detail(location)
                 .with_hint("Use a directory that every process can reach, as a path or a file:// URL."))
         }

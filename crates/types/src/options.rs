@@ -83,7 +83,7 @@ impl ConnectorSpec {
             return Err(Error::invalid(
                 "options 'json.fail-on-missing-field' and 'json.ignore-parse-errors' contradict each other",
             )
-            .with_hint("Set one of them to 'true'."));
+            .with_hint("Set only one of them to 'true'."));
         }
         Ok(needs)
     }

@@ -133,11 +133,11 @@ impl FromStr for QuotaLevel {
                 let (namespace, name) = job.split_once('/').unwrap_or((DEFAULT_NAME, job));
                 check_namespace(namespace).map_err(|error| wrong(error.message))?;
                 if name.is_empty() || name.chars().any(char::is_control) {
-                    return Err(wrong("it lacks a job's name".to_owned()));
+                    return Err(wrong("the job name is missing".to_owned()));
                 }
                 Ok(Self::Job { namespace: namespace.to_owned(), name: name.to_owned() })
             }
-            _ => Err(wrong("there is no such kind of level".to_owned())),
+            _ => Err(wrong("unknown kind of level".to_owned())),
         }
     }
 }

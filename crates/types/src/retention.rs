@@ -56,7 +56,7 @@ impl RetentionPolicy {
                 .with_hint("Keep at least one, or set --keep-for alone."));
         }
         if self.keep_for_ms == Some(0) {
-            return Err(Error::invalid("savepoints cannot be kept for no time at all"));
+            return Err(Error::invalid("the retention period of savepoints must be greater than zero"));
         }
         if let Some(Schedule::EveryMs(ms)) = self.schedule
             && ms < INTERVAL_MS_MIN
@@ -68,11 +68,13 @@ impl RetentionPolicy {
         let labels = Annotations { labels: self.keep_labels.clone(), ..Annotations::default() };
         labels.check()?;
         if !self.keep_labels.is_empty() && !self.deletes() {
-            return Err(Error::invalid("labels keep savepoints from being deleted, but nothing deletes any")
-                .with_hint("Add --keep-last or --keep-for."));
+            return Err(Error::invalid(
+                "labels exempt savepoints from deletion, but the policy has no rule that deletes any",
+            )
+            .with_hint("Add --keep-last or --keep-for."));
         }
         if *self == Self::default() {
-            return Err(Error::invalid("a policy without any rule does nothing")
+            return Err(Error::invalid("a policy requires at least one rule")
                 .with_hint("Give --keep-last, --keep-for, --every or --cron."));
         }
         Ok(())

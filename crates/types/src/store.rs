@@ -82,7 +82,7 @@ impl FromStr for Durability {
         match name {
             "fsync" => Ok(Durability::Fsync),
             "os" => Ok(Durability::Os),
-            _ => Err(Error::invalid(format!("{name:?} is not a durability")).with_hint("Use 'fsync' or 'os'.")),
+            _ => Err(Error::invalid(format!("{name:?} is not a durability level")).with_hint("Use 'fsync' or 'os'.")),
         }
     }
 }
@@ -251,10 +251,8 @@ impl FromStr for Isolation {
         match name {
             "committed" => Ok(Isolation::Committed),
             "uncommitted" => Ok(Isolation::Uncommitted),
-            _ => {
-                Err(Error::invalid(format!("{name:?} is not an isolation"))
-                    .with_hint("Use 'committed' or 'uncommitted'."))
-            }
+            _ => Err(Error::invalid(format!("{name:?} is not an isolation level"))
+                .with_hint("Use 'committed' or 'uncommitted'.")),
         }
     }
 }

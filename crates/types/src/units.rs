@@ -51,7 +51,7 @@ pub fn option_size(text: &str) -> Result<u64> {
 
 /// Rounded up: what is more than nothing stays so.
 fn in_units(text: &str, ns: u128, unit_ns: u128) -> Result<u64> {
-    u64::try_from(ns.div_ceil(unit_ns)).map_err(|_| Error::invalid(format!("{text:?} is too long a time")))
+    u64::try_from(ns.div_ceil(unit_ns)).map_err(|_| Error::invalid(format!("duration {text:?} is too long")))
 }
 
 fn duration_ns(text: &str) -> Result<u128> {
@@ -108,7 +108,7 @@ fn scaled(number: &str, unit: u128) -> Option<u128> {
 
 fn unit_ns(text: &str, number: &str, unit: &str) -> Result<u128> {
     if unit == "M" {
-        let hint = format!("Write {number}min for minutes{}.", days(number, 30, ", or for months their days: "));
+        let hint = format!("Write {number}min for minutes{}.", days(number, 30, ", or give months in days: "));
         return Err(Error::invalid(format!("{text:?} may mean minutes or months")).with_hint(hint));
     }
     Ok(match unit.to_lowercase().as_str() {
@@ -161,17 +161,17 @@ fn iso_ns(text: &str, period: &str) -> Result<u128> {
 }
 
 fn no_duration(text: &str) -> Error {
-    Error::invalid(format!("{text:?} is not a span of time"))
+    Error::invalid(format!("{text:?} is not a valid duration"))
         .with_hint("Write a number with its unit, for example 200ms, 10s, 5min, 2h or 7d.")
 }
 
 fn no_unit(text: &str, number: u64) -> Error {
-    Error::invalid(format!("{text:?} is not a span of time: it has no unit"))
+    Error::invalid(format!("{text:?} is not a valid duration: it has no unit"))
         .with_hint(format!("Write {number}ms, {number}s, {number}min, {number}h or {number}d."))
 }
 
 fn no_fixed_length(text: &str, unit: &str, number: &str, length_days: u64) -> Error {
-    Error::invalid(format!("{text:?} is not a span of time: a {unit} has no fixed length"))
+    Error::invalid(format!("{text:?} is not a valid duration: a {unit} has no fixed length"))
         .with_hint(format!("Write it in days{}.", days(number, length_days, ": ")))
 }
 
@@ -242,7 +242,7 @@ mod tests {
     #[test]
     fn what_may_mean_two_things_is_refused_with_what_to_write() {
         for (text, hint) in [
-            ("6M", "Write 6min for minutes, or for months their days: 180d."),
+            ("6M", "Write 6min for minutes, or give months in days: 180d."),
             ("1.5M", "Write 1.5min for minutes."),
             ("6 months", "Write it in days: 180d."),
             ("6mo", "Write it in days: 180d."),

@@ -53,7 +53,7 @@ async fn a_snapshot_on_a_full_disk_fails_at_once_and_says_what_may_go() {
         let took = begun.elapsed();
         assert_eq!(refused.code, RESOURCE_EXHAUSTED, "{}", refused.stderr);
         assert!(refused.stderr.contains("/var/lib/weir/snapshots/savepoints"), "{}", refused.stderr);
-        assert!(refused.stderr.contains("The disk of the snapshots is full: delete"), "{}", refused.stderr);
+        assert!(refused.stderr.contains("The snapshot disk is full: delete"), "{}", refused.stderr);
         assert!(took < AT_ONCE, "it took {took:?}");
     }
     let listed = hosts.weir_json(&["snapshots", "list"]).await;

@@ -178,14 +178,14 @@ fn a_server_with_the_certificate_of_another_does_not_start() {
     let anywhere = ["--listen=127.0.0.1:0", "--http-listen=127.0.0.1:0", "--jobmanager=127.0.0.1:1"];
     let refused = run("weir-taskmanager", &[&anywhere[..], &["--id=tm-2", &settings[0], &settings[1]]].concat());
     let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("this is TaskManager tm-2, but its certificate is that of taskmanager/tm-1"), "{said}");
+    assert!(said.contains("this is TaskManager tm-2, but its certificate was issued for taskmanager/tm-1"), "{said}");
     assert_eq!(run("weir", &["certificates", ".", "worker/1"]).status.code(), Some(2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_without_certificates_says_so_and_names_a_store_that_it_cannot_reach() {
     let mut cluster = Cluster::start_from(&binary_path(""), 1, 1, &[]);
-    let warning = "not secured: whoever reaches its ports";
+    let warning = "not secured: anyone who can reach its ports";
     assert!(cluster.weir(&["cluster", "status"]).stdout.contains(warning));
     for process in ["store", "jobmanager", "tm-1"] {
         let log = std::fs::read_to_string(cluster.path(&format!("log/{process}.log"))).expect("a log");

@@ -42,15 +42,16 @@ pub(super) async fn discover(issuer: &str) -> Result<Vec<Key>> {
     let discovered = async {
         let http = blocking(client).await?;
         let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
-        let metadata: Metadata = serde_json::from_slice(&get(&http, &url).await?)
-            .map_err(|error| Error::invalid(format!("{url} describes no issuer")).with_detail(error.to_string()))?;
+        let metadata: Metadata = serde_json::from_slice(&get(&http, &url).await?).map_err(|error| {
+            Error::invalid(format!("{url} is not a valid OIDC discovery document")).with_detail(error.to_string())
+        })?;
         if metadata.issuer != issuer {
             return Err(Error::invalid(format!("{url} describes the issuer {:?}", metadata.issuer))
-                .with_hint("Set access.oidc.issuer to exactly that."));
+                .with_hint("Set access.oidc.issuer to exactly that value."));
         }
         jwt::keys(&get(&http, &metadata.jwks_uri).await?)
     };
-    let late = |_| Error::new(Code::Timeout, format!("{issuer} has not answered in time"));
+    let late = |_| Error::new(Code::Timeout, format!("{issuer} did not respond in time"));
     tokio::time::timeout(TIMEOUT, discovered).await.map_err(late)?
 }
 
@@ -92,7 +93,7 @@ async fn get(http: &Http, url: &str) -> Result<Bytes> {
         failed(std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string))
     })?;
     if !answer.status().is_success() {
-        return Err(failed(format!("the answer is {}", answer.status())));
+        return Err(failed(format!("the response status is {}", answer.status())));
     }
     let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
     Ok(body.map_err(|error| failed(error.to_string()))?.to_bytes())

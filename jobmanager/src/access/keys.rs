@@ -82,8 +82,8 @@ impl Keys {
         }
         let has_changed = self.fetch(LOOK_INTERVAL).await;
         if self.keyring().issuer.as_ref().is_some_and(|issuer| issuer.keys.is_empty()) {
-            return Err(Error::unavailable("the issuer of the token has not told its keys")
-                .with_hint("The JobManager's log says why."));
+            return Err(Error::unavailable("the signing keys of the token's issuer are not available")
+                .with_hint("See the JobManager's log for the cause."));
         }
         Ok(has_changed)
     }

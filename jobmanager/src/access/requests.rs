@@ -95,7 +95,7 @@ impl<'a> Parts<'a> {
             if owner.is_empty() {
                 user.clone_into(owner);
             } else if *owner != user {
-                let hint = "Leave out --owner, and `owner` in the configuration file.";
+                let hint = "Omit --owner, and remove `owner` from the configuration file.";
                 caller.check_admin(&format!("acting as {owner}")).map_err(|error| error.with_hint(hint))?;
             }
         }
@@ -221,7 +221,7 @@ impl AccessCheck<'_> {
         if seen(text.parse()?) && self.state.find_level(text).is_ok_and(seen) {
             return Ok(());
         }
-        Err(self.caller.denied(format!("{text} lies in no namespace that {} has a role in", self.caller.user)))
+        Err(self.caller.denied(format!("{text} is not in a namespace in which {} has a role", self.caller.user)))
     }
 }
 
@@ -256,7 +256,7 @@ requests! {
         .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut());
     pb::TriggerSnapshotRequest: |r| job(&mut r.job, &mut r.namespace)
         .id(&mut r.request_id).owner(&mut r.owner).directory(r.directory.as_mut())
-        .for_admins(r.evict_oldest, "evicting savepoints, which may be anybody's,");
+        .for_admins(r.evict_oldest, "evicting savepoints, which may belong to other users,");
     pb::SnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, false);
     pb::AnnotateSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true).id(&mut r.request_id);
     pb::DeleteSnapshotRequest: |r| snapshot(&mut r.snapshot, &mut r.namespace, true)

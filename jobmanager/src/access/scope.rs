@@ -94,8 +94,8 @@ impl AccessScope {
         for name in names {
             match store.describe_group(&GroupName::new(name)?).await {
                 Ok(group) if self.check_stream(&group.stream).is_err() => {
-                    let error = Error::new(Code::GroupInUse, format!("the name of reader group {name} is taken"));
-                    return Err(error.with_hint("Choose another name, or leave 'group' out."));
+                    let error = Error::new(Code::GroupInUse, format!("reader group name {name} is already in use"));
+                    return Err(error.with_hint("Choose another name, or omit 'group'."));
                 }
                 Err(error) if error.code != Code::NotFound => return Err(error),
                 _ => {}
@@ -109,7 +109,7 @@ impl AccessScope {
         let entry = restoring.record.snapshot.as_ref().and_then(|snapshot| state.snapshots.get(snapshot));
         let Some(entry) = entry else { return Ok(()) };
         if !self.caller.rights.has(Role::Developer, &entry.namespace) {
-            return Err(self.caller.denied("the snapshot is one of another namespace".to_owned()));
+            return Err(self.caller.denied("the snapshot belongs to another namespace".to_owned()));
         }
         match restoring.record.claim {
             ClaimMode::Claim => {
@@ -122,8 +122,8 @@ impl AccessScope {
     /// Whether paths have roots here.
     fn is_bounded(&self) -> Result<bool> {
         if self.bounds.is_everywhere() {
-            let what = format!("naming a path in namespace {}, which has no roots,", self.namespace);
-            let hint = "An admin can give it directories with access.roots.";
+            let what = format!("using a path in namespace {}, which has no root directories,", self.namespace);
+            let hint = "An admin can assign directories to the namespace with access.roots.";
             self.caller.check_admin(&what).map_err(|error| error.with_hint(hint))?;
         }
         Ok(!self.bounds.is_everywhere())
@@ -134,13 +134,13 @@ impl AccessScope {
         if self.caller.rights.has(role, namespace) {
             return Ok(());
         }
-        Err(self.caller.denied(format!("stream {stream} takes the role {role} in namespace {namespace}")))
+        Err(self.caller.denied(format!("stream {stream} requires the role {role} in namespace {namespace}")))
     }
 
     /// Whoever names any variable or file can have it sent to a server of their own.
     fn check_secrets(&self, table: &ConnectorSpec) -> Result<()> {
         let Some(key) = secrets::anywhere(table) else { return Ok(()) };
-        let checked = self.caller.check_admin(&format!("naming a variable or a file in option '{key}'"));
+        let checked = self.caller.check_admin(&format!("referencing a variable or a file in option '{key}'"));
         checked.map_err(|error| error.with_hint("Write 'secret:NAME' for a secret of the job's namespace."))
     }
 }

@@ -63,7 +63,7 @@ impl Authorizer {
             let up_to = *made.borrow_and_update();
             let told = async { store.set_keyring(self.keyring()?).await }.await;
             let is_told =
-                told.inspect_err(|error| tracing::debug!(%error, "could not tell the store who may come in")).is_ok();
+                told.inspect_err(|error| tracing::debug!(%error, "could not send the keyring to the store")).is_ok();
             self.0.telling.tried.send_replace((up_to, is_told));
             let pause = if is_told { REPEAT_INTERVAL } else { RETRY_INTERVAL };
             let _changed_or_due = tokio::time::timeout(pause, made.changed()).await;

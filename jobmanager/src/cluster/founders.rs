@@ -109,7 +109,7 @@ impl Founders {
                 |member: &u64| known.get(member).zip(said.get(member)).is_some_and(|(known, said)| known != said);
             if let Some(me) = self.me.filter(differs) {
                 self.refuse(me, from);
-                return Err(Error::unavailable(format!("JobManager {me} has another data directory now")));
+                return Err(Error::unavailable(format!("the data directory of JobManager {me} has changed")));
             }
             if differs(&from) { Err(lost(from, "others know")) } else { Ok(()) }
         })?;
@@ -144,7 +144,7 @@ impl Founders {
             };
             self.left().insert(name);
             if let Err(error) = self.write(&next) {
-                tracing::warn!(%error, member, "could not forget the directory of a member that has left");
+                tracing::warn!(%error, member, "could not remove the directory record of a former member");
             }
             *known = next;
             true
@@ -175,7 +175,7 @@ impl Founders {
                 return error;
             }
             Some(error) if is_new() => return error,
-            Some(error) => tracing::error!(%error, "going on without that JobManager: this one belongs to a group"),
+            Some(error) => tracing::error!(%error, "continuing without that JobManager: this one belongs to a group"),
             None => {}
         }
         std::future::pending().await
@@ -218,10 +218,13 @@ impl Founders {
 
 fn lost(member: u64, who: &str) -> Error {
     Error::new(Code::FailedPrecondition, format!("JobManager {member} has lost its data directory"))
-        .with_detail(format!("{who} it with another one, which holds how it voted and what it acknowledged"))
+        .with_detail(format!(
+            "{who} it by a different directory, which holds its votes and the log entries that it acknowledged"
+        ))
         .with_hint(format!(
-            "Give it back that directory; or remove it with `weir cluster members remove {member}`, and add one with a \
-             new number. If the cluster is to begin anew, empty the data directories of all its JobManagers."
+            "Restore that directory; or remove the member with `weir cluster members remove {member}`, and add \
+             one with a new number. To start the cluster from scratch, empty the data directories of all its \
+             JobManagers."
         ))
 }
 

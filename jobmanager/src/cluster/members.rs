@@ -76,7 +76,7 @@ impl AddressBook {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| {
                 Error::new(Code::Corrupt, format!("{} is damaged", path.display()))
                     .with_detail(error.to_string())
-                    .with_hint("Delete it: this JobManager learns the addresses anew from its configuration.")
+                    .with_hint("Delete it: this JobManager will reload the addresses from its configuration.")
             })?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Addresses::new(),
             Err(error) => return Err(Error::io(format!("could not read {}", path.display()), &error)),
@@ -99,8 +99,10 @@ impl AddressBook {
     fn check_reachable(&self) -> Result<()> {
         let is_for_all = |address: &&String| address.parse().is_ok_and(|at: SocketAddr| at.ip().is_unspecified());
         let Some(address) = self.known.borrow().values().find(is_for_all).cloned() else { return Ok(()) };
-        Err(Error::new(Code::FailedPrecondition, format!("other JobManagers cannot connect to {address}"))
-            .with_hint("Set cluster.address to HOST:PORT as the other machines reach this one, and start it again."))
+        Err(Error::new(Code::FailedPrecondition, format!("other JobManagers cannot connect to {address}")).with_hint(
+            "Set cluster.address to the HOST:PORT at which other machines reach this one, and restart this \
+                 JobManager.",
+        ))
     }
 
     /// Learns addresses; those known are kept, unless `stronger`.
@@ -120,7 +122,7 @@ impl AddressBook {
                 .map_err(std::io::Error::other)
                 .and_then(|text| weir_durable::replace_file(&self.path, &text));
             if let Err(error) = written {
-                tracing::warn!(%error, path = %self.path.display(), "could not keep the addresses of members");
+                tracing::warn!(%error, path = %self.path.display(), "could not store the addresses of members");
             }
         }
     }
@@ -197,7 +199,7 @@ async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mp
                         let release = RELEASE.to_owned();
                         Message::Addresses(pb::Addresses { members, from: me, founders, release })
                     }
-                    false => return Err(broken("it is elsewhere now".to_owned())),
+                    false => return Err(broken("its address has changed".to_owned())),
                 },
                 message = messages.recv() => match message {
                     Some(message) => Message::Raft(message),
@@ -297,7 +299,7 @@ impl Service {
             Message::Raft(message) => match (*heeded, weir_replication::sender(&message)) {
                 (Some(member), Some(sender)) if sender != member => Err(Error::new(
                     Code::PermissionDenied,
-                    format!("JobManager {member} may not speak as JobManager {sender}"),
+                    format!("JobManager {member} may not send messages as JobManager {sender}"),
                 )),
                 (heeded, _) => Ok(heeded.map(|_| message)),
             },
@@ -310,7 +312,12 @@ impl Service {
                 *heeded = NodeId::new(from).filter(|_| release == RELEASE);
                 if release != RELEASE {
                     let other = release::called(&release);
-                    tracing::warn!(from, release = other, own = RELEASE, "not heeding a JobManager of another release");
+                    tracing::warn!(
+                        from,
+                        release = other,
+                        own = RELEASE,
+                        "ignoring a JobManager that runs a different release"
+                    );
                     // Whoever upgrades one after the other, as orchestrators do, has to go on with the others.
                     self.readiness.set_ready();
                 }

@@ -74,15 +74,15 @@ impl AccessConfig {
             let (namespace, directory) = split(root);
             let is_plain = directory.starts_with('/') && !directory.contains('\n');
             if !is_plain || namespace.is_some_and(|namespace| check_namespace(namespace).is_err()) {
-                return Err(Error::invalid(format!("access.roots has {root:?}"))
+                return Err(Error::invalid(format!("access.roots has an invalid entry {root:?}"))
                     .with_hint("Write an absolute directory, or NAMESPACE=DIRECTORY."));
             }
             // Any name may be that of a namespace.
             let widest = Path::new(directory).ancestors().find(|above| !above.to_string_lossy().contains(NAMESPACE));
             let bounds = Bounds::new(widest.map(Path::to_owned));
             if let Some(reached) = own.iter().find(|path| bounds.resolve(path).is_ok()) {
-                return Err(Error::invalid(format!("the root {directory} holds {}", reached.display()))
-                    .with_hint("Jobs could read and write that: give access.roots directories of their own."));
+                return Err(Error::invalid(format!("the root {directory} contains {}", reached.display()))
+                    .with_hint("Jobs could read and write that path: use dedicated directories for access.roots."));
             }
         }
         self.oidc.issuer().map(drop)
@@ -113,7 +113,7 @@ impl OidcConfig {
             }
             _ => {
                 return Err(Error::invalid("access.oidc needs both an issuer and an audience")
-                    .with_hint("Without an audience, the tokens of any other application would count."));
+                    .with_hint("Without an audience, tokens issued for any other application would be accepted."));
             }
         };
         if self.keys_file.is_none() {
@@ -123,7 +123,8 @@ impl OidcConfig {
         for entry in &self.groups {
             // Names of groups may have the sign in them, as those of LDAP do.
             let (group, grant) = entry.rsplit_once('=').ok_or_else(|| {
-                Error::invalid(format!("access.oidc.groups has {entry:?}")).with_hint("Write GROUP=ROLE.")
+                Error::invalid(format!("access.oidc.groups has an invalid entry {entry:?}"))
+                    .with_hint("Write GROUP=ROLE.")
             })?;
             Rights::default().grant(grant)?;
             groups.entry(group.to_owned()).or_default().push(grant.to_owned());

@@ -56,11 +56,11 @@ fn summary(entry: &SnapshotEntry, missing: &[SubtaskKey], now: Millis) -> String
     let what = format!("{} {}", entry.kind, entry.id);
     let took = |until: Millis| format!("{} ms", until.since(entry.triggered_at));
     let mut text = match entry.state {
-        SnapshotState::Queued => format!("{what} has waited for its turn for {}", took(now)),
+        SnapshotState::Queued => format!("{what} has been queued for {}", took(now)),
         SnapshotState::InProgress => {
             let acknowledged = entry.subtasks.saturating_sub(missing.len() as u32);
             let of = entry.subtasks;
-            format!("{what} has been under way for {}; {acknowledged} of {of} subtasks have acknowledged", took(now))
+            format!("{what} has been in progress for {}; {acknowledged} of {of} subtasks have acknowledged", took(now))
         }
         SnapshotState::Completed => format!("{what} completed in {}", took(entry.ended_at.unwrap_or(now))),
         SnapshotState::Deleting => format!("{what} is being deleted"),
@@ -73,7 +73,7 @@ fn summary(entry: &SnapshotEntry, missing: &[SubtaskKey], now: Millis) -> String
         }
     };
     if entry.failures > 1 {
-        text += &format!("; {} in a row failed alike", entry.failures);
+        text += &format!("; {} in a row failed the same way", entry.failures);
     }
     if let Some(reason) = &entry.unrestorable {
         text += &format!("; it can no longer be restored: {reason}");
@@ -91,7 +91,7 @@ fn fell_back(fallback: &Fallback, snapshot: &SnapshotId) -> String {
     if to == snapshot.as_str() {
         format!("; attempt {attempt} of the job fell back to it, because {} cannot be restored", passed.join(", "))
     } else if passed.contains(&snapshot.as_str()) {
-        format!("; attempt {attempt} of the job passed it over and fell back to {to}")
+        format!("; attempt {attempt} of the job skipped it and fell back to {to}")
     } else {
         String::new()
     }
@@ -162,8 +162,12 @@ fn slowest_part(entry: &SnapshotEntry, names: &Names<'_>) -> Option<String> {
             |t| t.alignment_us,
             "its inputs' barriers arrived far apart: one input is slower than the others",
         ),
-        ("synchronous part", |t| t.sync_us, "much state was frozen at once; nothing was processed meanwhile"),
-        ("asynchronous part", |t| t.async_us, "writing the files, or the sink's flush, is slow; processing went on"),
+        (
+            "synchronous part",
+            |t| t.sync_us,
+            "a large amount of state was frozen at once; processing was paused meanwhile",
+        ),
+        ("asynchronous part", |t| t.async_us, "writing the files or flushing the sink is slow; processing continued"),
     ];
     let slowest = |(name, time, why): TimedPhase| -> Option<(u64, &SubtaskShare, &str, &str)> {
         let share = entry.shares.iter().max_by_key(|share| time(&share.timings))?;
@@ -254,9 +258,9 @@ fn unfinished(subject: &Subject, timeline: &Timeline, names: &Names<'_>) -> Vec<
         let Some(subtask) = subtask_of(event) else { continue };
         let stage = match event.message.as_str() {
             "barrier triggered" | "its barrier still waited behind what had been read" => {
-                "its barrier waited behind what the source had read".to_owned()
+                "its barrier waited behind rows that the source had read".to_owned()
             }
-            "barrier let in" => "its barrier was let in, but its state was not frozen yet".to_owned(),
+            "barrier let in" => "its barrier was injected, but its state was not frozen yet".to_owned(),
             "aligning" | "was still aligning" => {
                 let of = |name| event.field(name).unwrap_or("?");
                 format!("the barrier had arrived on {} of its {} inputs", of("arrived"), of("inputs"))
@@ -287,7 +291,7 @@ fn loads(timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
         let who = || names.subtask(subtask);
         if backpressured >= BACKPRESSURED {
             hints.push(format!(
-                "subtask {} was back pressured {backpressured} % of the time: what comes after it is too slow",
+                "subtask {} was back pressured {backpressured} % of the time: downstream processing is too slow",
                 who()
             ));
         } else if busy >= BUSY {
@@ -354,7 +358,7 @@ mod tests {
             told,
             [
                 "; attempt 3 of the job fell back to it, because chk-a-3, chk-a-2 cannot be restored",
-                "; attempt 3 of the job passed it over and fell back to chk-a-1",
+                "; attempt 3 of the job skipped it and fell back to chk-a-1",
                 "",
             ]
         );
@@ -376,11 +380,11 @@ mod tests {
         assert_eq!(
             found.hints,
             [
-                "subtask 0/0 had not acknowledged: its barrier waited behind what the source had read",
+                "subtask 0/0 had not acknowledged: its barrier waited behind rows that the source had read",
                 "subtask 1/0 had not acknowledged: the barrier had arrived on 1 of its 3 inputs",
                 "subtask 2/0 had not acknowledged: it was writing its state",
                 "subtask 3/0 had not acknowledged: no barrier had reached it",
-                "subtask 2/0 was back pressured 73 % of the time: what comes after it is too slow",
+                "subtask 2/0 was back pressured 73 % of the time: downstream processing is too slow",
                 "subtask 4/0 was busy 95 % of the time: it is a bottleneck",
             ]
         );

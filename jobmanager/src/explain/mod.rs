@@ -80,7 +80,7 @@ pub(crate) async fn explain(subject: Subject) -> Result<pb::SnapshotExplanation>
         let silent: Vec<_> = said.iter().filter(|said| unanswered(said)).map(|said| said.name.as_str()).collect();
         return Err(match silent.is_empty() {
             true => error,
-            false => error.with_detail(format!("these did not answer: {}", silent.join(", "))),
+            false => error.with_detail(format!("these nodes did not respond: {}", silent.join(", "))),
         });
     }
     let nodes = said.iter().map(node).collect();
@@ -91,8 +91,8 @@ pub(crate) async fn explain(subject: Subject) -> Result<pb::SnapshotExplanation>
 async fn recall_own(snapshot: &SnapshotId) -> Said {
     let snapshot = snapshot.clone();
     let recalled = tokio::task::spawn_blocking(move || weir_service::events::recall(&snapshot)).await;
-    let recalled = recalled
-        .map_err(|error| Error::internal("looking through the log was broken off").with_detail(error.to_string()));
+    let recalled =
+        recalled.map_err(|error| Error::internal("the log search was interrupted").with_detail(error.to_string()));
     Said { name: JOBMANAGER.to_owned(), address: String::new(), ahead_us: 0, recalled }
 }
 

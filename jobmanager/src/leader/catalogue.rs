@@ -169,7 +169,7 @@ impl Leader {
             return answer(to, self.deleted_before(&snapshot));
         };
         if entry.state != SnapshotState::Deleting {
-            return answer(to, Err(Error::invalid("the request id was used for something else")));
+            return answer(to, Err(Error::invalid("the request id was already used for a different request")));
         }
         failpoint::reach("delete.mark");
         tracing::info!(%snapshot, by = ?entry.deletion.as_ref().map(|deletion| &deletion.by), "marked for deletion");
@@ -189,7 +189,7 @@ impl Leader {
             self.commits.tell(request);
             return false;
         }
-        tracing::info!(%request, "asked again for a snapshot that has failed");
+        tracing::info!(%request, "repeated request for a snapshot that has failed");
         self.commit(Command::Retry { request: request.clone() }, Then::Core(leader::Then::Nothing));
         true
     }
@@ -205,7 +205,7 @@ impl Leader {
             return error;
         }
         let ids: Vec<String> = evicted.into_iter().map(|evicted| evicted.id).collect();
-        let gone = format!("deleted to make room: {}", ids.join(", "));
+        let gone = format!("deleted to free quota: {}", ids.join(", "));
         let detail = error.detail.as_ref().map_or_else(|| gone.clone(), |detail| format!("{detail}; {gone}"));
         error.with_detail(detail)
     }
@@ -215,7 +215,7 @@ impl Leader {
         self.state(|state| {
             let record = state.retention.deleted.iter().rev().find(|record| record.snapshot == *snapshot);
             let record = record.ok_or_else(|| {
-                Error::not_found(format!("snapshot {snapshot} was deleted, and is not remembered any more"))
+                Error::not_found(format!("snapshot {snapshot} was deleted, and no record of it remains"))
             })?;
             let view = pb::Snapshot {
                 id: record.snapshot.to_string(),
@@ -274,7 +274,7 @@ fn deletion_text(deletion: &Deletion) -> String {
         Deleter::User(name) if name.is_empty() => format!("a user deleted it at {at}"),
         Deleter::User(name) => format!("{name} deleted it at {at}"),
         Deleter::Policy(level) => format!("the retention policy of {level} deleted it at {at}"),
-        Deleter::Eviction(savepoint) => format!("it made room for {savepoint} at {at}"),
+        Deleter::Eviction(savepoint) => format!("it was evicted to free quota for {savepoint} at {at}"),
         Deleter::System => format!("it was superseded at {at}"),
     }
 }
@@ -287,8 +287,7 @@ fn moment(at: Millis) -> String {
 fn parse_state(text: &str) -> Result<&'static str> {
     let text = text.replace('-', "_");
     STATES.into_iter().find(|state| state.eq_ignore_ascii_case(&text)).ok_or_else(|| {
-        Error::invalid(format!("{text:?} is not a state of a snapshot"))
-            .with_hint(format!("Use {}.", STATES.join(", ")))
+        Error::invalid(format!("{text:?} is not a snapshot state")).with_hint(format!("Use {}.", STATES.join(", ")))
     })
 }
 

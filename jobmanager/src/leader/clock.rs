@@ -41,7 +41,7 @@ impl Clock {
     fn read_at(&mut self, instant: Instant) {
         let passed = instant.saturating_duration_since(self.read);
         if passed > self.step_max {
-            tracing::info!(ms = (passed - self.step_max).as_millis(), "this process has stood still");
+            tracing::info!(ms = (passed - self.step_max).as_millis(), "this process was stalled");
             self.read = instant - self.step_max;
         }
         let passed_ms = instant.saturating_duration_since(self.read).as_millis() as u64;

@@ -161,7 +161,7 @@ impl Leader {
                 let found = roots.within(&directory, storage::look_for_damage(*entry, operator)).await;
                 Decide::Examined { job, snapshot, found }
             }),
-            effect => tracing::error!(?effect, "nobody carries this out"),
+            effect => tracing::error!(?effect, "no handler for this effect"),
         }
     }
 

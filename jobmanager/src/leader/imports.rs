@@ -44,11 +44,11 @@ impl Leader {
         let under_way = in_flight.filter(|(reservation, _)| reservation.trigger == Trigger::Import).count();
         if self.examining.len() + under_way >= AT_ONCE_MAX {
             let error =
-                Error::new(Code::ResourceExhausted, format!("{AT_ONCE_MAX} savepoints are being imported already"));
+                Error::new(Code::ResourceExhausted, format!("{AT_ONCE_MAX} savepoints are already being imported"));
             return answer(to, Err(error.with_hint("Try again when one of them is done.")));
         }
         self.waiters.entry(id.clone()).or_default().push(to);
-        tracing::info!(request = %id, directory, "looking at a savepoint that is to be imported");
+        tracing::info!(request = %id, directory, "checking a savepoint before import");
         let stopper = Stopper::default();
         let stop = stopper.token();
         let deadline = self.clock.now().plus(request.timeout_ms.unwrap_or(TIMEOUT_MS));
@@ -128,7 +128,7 @@ impl Leader {
         for Examination { directory, deadline, stopper } in self.examining.values() {
             if *deadline <= now && !stopper.is_stopped() {
                 let error = Error::new(Code::Timeout, format!("the import of {directory} took too long"));
-                stopper.stop(error.with_hint("Import it again with a later --timeout."));
+                stopper.stop(error.with_hint("Import it again with a longer --timeout."));
             }
         }
     }
@@ -167,7 +167,7 @@ fn check(request: &pb::ImportSnapshotRequest) -> Result<(RequestId, String)> {
         timeout_ms,
     } = request;
     if *timeout_ms == Some(0) {
-        return Err(Error::invalid("a time limit must be longer than nothing"));
+        return Err(Error::invalid("the timeout must be greater than zero"));
     }
     let directory = import::directory(directory)?.to_owned();
     check_owner(&or_default(owner.clone()))?;

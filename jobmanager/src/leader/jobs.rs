@@ -104,7 +104,7 @@ impl Leader {
         }
         if self.planning.len() >= PLANNING_MAX {
             let error =
-                Error::new(Code::ResourceExhausted, format!("{PLANNING_MAX} scripts are being planned already"));
+                Error::new(Code::ResourceExhausted, format!("{PLANNING_MAX} scripts are already being planned"));
             return answer(to, Err(error.with_hint("Try again in a moment.")));
         }
         let restore = match self.restoring(&request) {
@@ -143,7 +143,7 @@ impl Leader {
             }
             Err(error) => {
                 let (code, detail) = (error.code, error.detail.as_deref());
-                tracing::info!(%code, error = access::for_others(&error), detail, "refused a script");
+                tracing::info!(%code, error = access::for_others(&error), detail, "rejected a script");
                 for waiting in self.planning.remove(&request).unwrap_or_default().waiting {
                     answer(waiting, Err(error.clone()));
                 }
@@ -298,7 +298,7 @@ impl Leader {
         if matches!(trigger, Trigger::Stop(_)) && self.core.scheduler().never_had_slots(&job) {
             let waits = self.core.scheduler().waiting_for(self.clock.now(), &job).join("; ");
             let error =
-                Error::new(Code::FailedPrecondition, format!("job {job} has not run yet: it waits for {waits}"))
+                Error::new(Code::FailedPrecondition, format!("job {job} has not run yet: it is waiting for {waits}"))
                     .with_hint("`weir cancel` ends it; there is nothing to save.");
             return answer(to, Err(error));
         }
@@ -307,7 +307,7 @@ impl Leader {
             if self.job_state(&job) != Some(JobState::Running) {
                 let state = self.job_state(&job).map(JobState::as_str).unwrap_or_default();
                 let error = Error::new(Code::FailedPrecondition, format!("job {job} is {state}, not RUNNING"))
-                    .with_hint("`weir cancel` ends a job that does not run, without a savepoint.");
+                    .with_hint("Use `weir cancel` to end a job that is not running; no savepoint is taken.");
                 return answer(to, Err(error));
             }
             self.tell(Decide::Schedule(scheduler::Event::Stop(job.clone())));
@@ -341,7 +341,7 @@ impl Leader {
             Some(Ok(applied)) => applied,
         };
         let Some(snapshot) = applied.snapshot else {
-            answer(to, Err(Error::invalid(format!("request id {id} was used for something else"))));
+            answer(to, Err(Error::invalid(format!("request id {id} was already used for a different request"))));
             return None;
         };
         let view = self.snapshot_view(&snapshot);
@@ -381,12 +381,12 @@ impl Leader {
             return Err(Error::invalid(format!("savepoint directory {directory:?} is not absolute")));
         }
         if path.components().any(|part| part == std::path::Component::ParentDir) {
-            return Err(Error::invalid(format!("savepoint directory {directory:?} has `..` in it"))
-                .with_hint("Name the directory itself."));
+            return Err(Error::invalid(format!("savepoint directory {directory:?} contains `..`"))
+                .with_hint("Specify the path without `..`."));
         }
         if path.starts_with(&self.checkpoint_root) {
-            return Err(Error::invalid(format!("savepoint directory {directory:?} lies among the checkpoints"))
-                .with_hint("Name a directory outside of the checkpoints' root."));
+            return Err(Error::invalid(format!("savepoint directory {directory:?} is inside the checkpoint root"))
+                .with_hint("Specify a directory outside the checkpoint root."));
         }
         Ok(directory.to_owned())
     }
@@ -411,7 +411,7 @@ pub(super) fn request_id(text: &str) -> Result<RequestId> {
 fn too_large(error: Error) -> Error {
     Error::invalid("the job is too large")
         .with_detail(format!("{}: its script, its graph, and every file and partition that it reads", error.message))
-        .with_hint("Divide what it does, or what it reads, among several jobs.")
+        .with_hint("Split its statements or its input across several jobs.")
 }
 
 /// What the log says about the cancellation of a job; none: nothing yet.
@@ -419,7 +419,7 @@ fn cancellation(job: &JobRecord) -> Option<Result<()>> {
     let refused = |what: String| Err(Error::new(Code::FailedPrecondition, what));
     let ends_as = job.output.ending.and_then(|change| job.state.next(change));
     if let Some(state) = ends_as.filter(|state| *state != JobState::Cancelled) {
-        let refused = refused(format!("job {} is {state} already, but for its output", job.id));
+        let refused = refused(format!("job {} is already {state}, but its output is still pending", job.id));
         return Some(refused.map_err(|error: Error| {
             error
                 .with_detail("the JobManager commits or aborts its transactions, and retries until that succeeds")
@@ -428,7 +428,7 @@ fn cancellation(job: &JobRecord) -> Option<Result<()>> {
     }
     match job.state {
         JobState::Cancelling | JobState::Cancelled => Some(Ok(())),
-        state if state.is_terminal() => Some(refused(format!("job {} is {state} already", job.id))),
+        state if state.is_terminal() => Some(refused(format!("job {} is already {state}", job.id))),
         _ => None,
     }
 }

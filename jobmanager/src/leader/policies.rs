@@ -97,7 +97,7 @@ impl Leader {
             _ => false,
         };
         if self.commits.open().any(changes) {
-            let error = Error::unavailable(format!("the policy of {level} is being changed by somebody else"));
+            let error = Error::unavailable(format!("the policy of {level} is being changed by another request"));
             return Err(error.with_hint("Try again in a moment."));
         }
         Ok(())

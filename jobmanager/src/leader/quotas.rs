@@ -30,7 +30,7 @@ impl Leader {
         // Somebody who asks again for the same is answered as the first time.
         let being_set = |then: &Then| matches!(then, Then::QuotaSet(by, other, _) if *other == level && *by != id);
         if self.commits.open().any(being_set) {
-            let error = Error::unavailable(format!("the limits of {level} are being changed by somebody else"));
+            let error = Error::unavailable(format!("the limits of {level} are being changed by another request"));
             return answer(to, Err(error.with_hint("Try again in a moment.")));
         }
         tracing::info!(%level, ?limits, "setting limits");
@@ -53,7 +53,7 @@ impl Leader {
         let mut limits = new.or(self.state(|state| state.quotas.set.get(&level).copied().unwrap_or_default()));
         for name in &request.unset {
             let dimension = QuotaDimension::ALL.into_iter().find(|dimension| dimension.as_str() == name);
-            match dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a dimension of quotas")))? {
+            match dimension.ok_or_else(|| Error::invalid(format!("{name:?} is not a quota dimension")))? {
                 QuotaDimension::Savepoints => limits.savepoints = None,
                 QuotaDimension::RetainedCheckpoints => limits.retained_checkpoints = None,
                 QuotaDimension::Bytes => limits.bytes = None,

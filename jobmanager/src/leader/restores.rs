@@ -43,7 +43,7 @@ impl Leader {
     ) {
         let restoring = match self.restoring(&request) {
             Ok(Some(restoring)) => restoring,
-            Ok(None) => return answer(to, Err(Error::invalid("there is no snapshot to plan the restore of"))),
+            Ok(None) => return answer(to, Err(Error::invalid("a restore plan requires a snapshot"))),
             Err(error) => return answer(to, Err(error)),
         };
         let (planner, store, node) = (self.planner.clone(), self.store.clone(), self.node.clone());

@@ -61,11 +61,15 @@ impl Leader {
         let other = self.sessions.get(task_manager).filter(|open| open.registration.data_address != *data_address);
         if let Some(other) = other.filter(|open| !open.outbound.is_closed()) {
             let theirs = &other.registration.data_address;
-            return Err(Error::new(Code::AlreadyExists, format!("there is another TaskManager {task_manager}"))
-                .with_detail(format!("it is registered from {theirs}, this one from {data_address}"))
-                .with_hint(
-                    "Give each TaskManager an `id` of its own. If the other one is gone, this one is taken soon.",
-                ));
+            return Err(Error::new(
+                Code::AlreadyExists,
+                format!("another TaskManager is already registered as {task_manager}"),
+            )
+            .with_detail(format!("it is registered from {theirs}, this one from {data_address}"))
+            .with_hint(
+                "Give each TaskManager a unique `id`. If the other one is gone, this one will be accepted \
+                     shortly.",
+            ));
         }
         Ok(())
     }
@@ -97,7 +101,7 @@ impl Leader {
         if open.outbound.try_send(message).is_err() {
             // At once: it must not hear what comes after something that it has missed.
             self.end_session(to.clone(), session, false);
-            let reason = "it does not take messages any more".to_owned();
+            let reason = "it no longer accepts messages".to_owned();
             self.tell(Decide::SessionClosed { task_manager: to.clone(), session, reason });
         }
     }

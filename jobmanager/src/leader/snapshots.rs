@@ -54,7 +54,7 @@ impl Leader {
         };
         let over = |why: &str| Error::new(Code::FailedPrecondition, format!("snapshot {} {why}", entry.id));
         if !matches!(entry.state, SnapshotState::Queued | SnapshotState::InProgress) {
-            return Err(over(&format!("is {} already", entry.state)));
+            return Err(over(&format!("is already {}", entry.state)));
         }
         let can = self.core.snapshots_of(&entry.job).is_some_and(|of| of.can_cancel(&entry.id));
         if !can && entry.origin.is_some() {
@@ -62,7 +62,9 @@ impl Leader {
             return self.snapshot_view(&entry.id);
         }
         if !can {
-            return Err(over("is ending already").with_hint("Wait for its end: `weir snapshots list` shows it."));
+            return Err(
+                over("is already ending").with_hint("Wait for it to end: `weir snapshots list` shows its state.")
+            );
         }
         tracing::info!(job = %entry.job, snapshot = %entry.id, step = "cancelled", "cancelled by a user");
         self.tell(Decide::Step(entry.job.clone(), Step::Cancelled(entry.id.clone())));

@@ -52,7 +52,7 @@ impl Leader {
     }
 
     pub(super) fn submitted_view(&self, job: Option<&JobId>) -> Result<pb::SubmitReply> {
-        let job = job.ok_or_else(|| Error::invalid("the request id was used for something else"))?;
+        let job = job.ok_or_else(|| Error::invalid("the request id was already used for a different request"))?;
         self.state(|state| {
             let record = state.job(job)?;
             Ok(pb::SubmitReply { job_id: record.id.to_string(), name: record.name.clone(), warnings: Vec::new() })

@@ -46,8 +46,8 @@ impl Coordinator for Service {
         let from = Some(peer.address.ip());
         let mut inbound = Incoming::new(request.into_inner());
         let first = tokio::time::timeout(REGISTER_TIMEOUT, inbound.message()).await;
-        let first = first.map_err(|_| status(Error::new(Code::Timeout, "no registration came")))??;
-        let first = first.ok_or_else(|| status(Error::invalid("a session without a registration")))?;
+        let first = first.map_err(|_| status(Error::new(Code::Timeout, "timed out waiting for a registration")))??;
+        let first = first.ok_or_else(|| status(Error::invalid("the session ended without a registration")))?;
         let FromTaskManager::Register(registration) = first.try_into().map_err(status)? else {
             return Err(status(Error::invalid("a session must begin with a registration")));
         };
@@ -92,7 +92,7 @@ async fn listen(
                     return;
                 }
             }
-            Err(error) => break format!("it sent something that is no message: {error}"),
+            Err(error) => break format!("it sent an invalid message: {error}"),
         }
     };
     let _gone = events.send(Event::Core(Decide::SessionClosed { task_manager, session, reason })).await;

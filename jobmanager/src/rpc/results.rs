@@ -71,7 +71,7 @@ impl Drop for Waiting {
 }
 
 fn gone() -> Status {
-    status(Error::new(Code::Cancelled, "the client that waited for the query's rows has gone away"))
+    status(Error::new(Code::Cancelled, "the client of the query has disconnected"))
 }
 
 #[tonic::async_trait]

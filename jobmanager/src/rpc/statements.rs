@@ -44,7 +44,7 @@ const CANCELS_MAX: u32 = 30;
 const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 
 const ORDER_OF_ENDLESS: &str =
-    "the query has no end, so its rows arrive unsorted; add LIMIT, or order by a time attribute";
+    "the query is unbounded, so its rows arrive unsorted; add LIMIT, or order by a time attribute";
 
 /// What a client hears of its statement.
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<pb::ExecuteReply, Status>> + Send>>;
@@ -178,7 +178,7 @@ impl Statements {
             Ok::<_, Error>((submitted, Query { job, waiting, done, node, leader, runtime }))
         });
         submitted.await.unwrap_or_else(|error| {
-            Err(Error::internal("the submission of a statement has broken off").with_detail(error.to_string()))
+            Err(Error::internal("the submission of a statement was interrupted").with_detail(error.to_string()))
         })
     }
 }
@@ -285,9 +285,10 @@ impl Query {
                 let failure = job.failures.last().cloned();
                 Some(failure.unwrap_or_else(|| Error::internal("the query has failed")))
             }
-            JobState::Cancelled | JobState::Stopped => {
-                Some(Error::new(Code::Cancelled, format!("somebody has cancelled the query (job {})", job.id)))
-            }
+            JobState::Cancelled | JobState::Stopped => Some(Error::new(
+                Code::Cancelled,
+                format!("the query (job {}) was cancelled by another request", job.id),
+            )),
             _ => None,
         })
         .flatten()
@@ -297,7 +298,7 @@ impl Query {
     fn forgotten(&self) -> Option<Error> {
         let is_known = self.read(|_| ()).is_some();
         (!is_known).then(|| {
-            Error::unavailable(format!("the query (job {}) has ended before all rows had come", self.job))
+            Error::unavailable(format!("the query (job {}) ended before all rows had arrived", self.job))
                 .with_hint("Run it again.")
         })
     }
@@ -310,7 +311,7 @@ impl Query {
 impl Drop for Query {
     fn drop(&mut self) {
         if self.done.is_some() {
-            tracing::info!(job = %self.job, "the client of a query has gone away");
+            tracing::info!(job = %self.job, "the client of a query has disconnected");
             self.runtime.spawn(cancel(self.leader.clone(), self.job.to_string()));
         }
     }

@@ -27,10 +27,10 @@ pub(super) async fn create(
     check_on(&call_context)?;
     let pb::CreateTokenRequest { hash, user, roles, lifetime_ms, note } = request;
     if !(1..=ROLES_MAX).contains(&roles.len()) {
-        return Err(Error::invalid(format!("a token has 1 to {ROLES_MAX} roles, not {}", roles.len())));
+        return Err(Error::invalid(format!("a token must have 1 to {ROLES_MAX} roles, not {}", roles.len())));
     }
     if note.len() > NOTE_BYTES_MAX || note.chars().any(char::is_control) {
-        return Err(Error::invalid(format!("the note of a token is one line of {NOTE_BYTES_MAX} bytes at most")));
+        return Err(Error::invalid(format!("the note of a token must be one line of at most {NOTE_BYTES_MAX} bytes")));
     }
     let (hash, created_at) = (TokenHash::try_from(hash)?, now());
     let token = Token {
@@ -61,7 +61,7 @@ pub(super) async fn revoke(
 
 async fn changed(authorizer: &Authorizer, hash: &TokenHash) -> Result<pb::TokenReply> {
     let token = authorizer.state(|state| state.access.find_token(hash.id()).map(Into::into))??;
-    let warning = "the stream store does not answer: it hears of this as soon as it does";
+    let warning = "the stream store is not responding: it will be updated as soon as it is reachable";
     let warnings = if authorizer.store_is_told().await { Vec::new() } else { vec![warning.to_owned()] };
     Ok(pb::TokenReply { token: Some(token), warnings })
 }
@@ -98,6 +98,6 @@ fn check_on(call_context: &CallContext) -> Result<()> {
     if call_context.caller.is_checked() {
         return Ok(());
     }
-    Err(Error::new(Code::FailedPrecondition, "nobody logs in to this cluster: its security is off")
-        .with_hint("`weir cluster status` says how to switch it on."))
+    Err(Error::new(Code::FailedPrecondition, "this cluster has no authentication: security is disabled")
+        .with_hint("`weir cluster status` shows how to enable it."))
 }

@@ -16,8 +16,8 @@ use weir_types::restore::{StateColumn, StateTable};
 
 use super::restore::OpenedSnapshot;
 
-const KEPT_JOINS: &str = "the job keeps the joins of its snapshot, which a new job would not have; with SET \
-    'execution.state-recovery.joins' = 'PLAN_ANEW' it gets those, without the state of the old ones";
+const KEPT_JOINS: &str = "the job keeps the join plan of its snapshot, which differs from that of a new job; SET \
+     'execution.state-recovery.joins' = 'PLAN_ANEW' uses the new plan and drops the state of the old joins";
 
 type Tables = BTreeMap<OperatorUid, Vec<StateTable>>;
 

@@ -84,8 +84,8 @@ pub(crate) async fn examine(directory: String, stop: Stop) -> Result<Examined> {
 
 fn no_savepoint(directory: &str, names: &BTreeSet<String>) -> Error {
     if names.contains(FLINK) {
-        return Error::new(Code::Unsupported, format!("{directory} is a savepoint of Flink"))
-            .with_hint("Weir cannot read Flink's state; start the job anew.");
+        return Error::new(Code::Unsupported, format!("{directory} is a Flink savepoint"))
+            .with_hint("Weir cannot read Flink's state; start the job without a savepoint.");
     }
     Error::not_found(format!("there is no savepoint in {directory}"))
         .with_detail(format!("it has no file {MANIFEST}, or the JobManager cannot see it"))
@@ -96,8 +96,8 @@ fn no_savepoint(directory: &str, names: &BTreeSet<String>) -> Error {
 fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>) -> Result<()> {
     let refused = |what: &str| Error::new(Code::FailedPrecondition, format!("{directory} {what}"));
     if manifest.kind != SnapshotKind::Savepoint {
-        return Err(refused("is a checkpoint, and only savepoints are imported")
-            .with_hint("`weir run -s` restores from it where it is."));
+        return Err(refused("is a checkpoint; only savepoints can be imported")
+            .with_hint("`weir run -s` can restore from it in place."));
     }
     let corrupt = |what: String| {
         Error::new(Code::Corrupt, format!("manifest {directory}/{MANIFEST} is damaged")).with_detail(what)
@@ -117,7 +117,7 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
     }
     let splits = || manifest.operators.iter().flat_map(|operator| &operator.splits);
     if splits().count() as u64 > SPLITS_MAX * manifest.operators.len().max(1) as u64 {
-        return Err(corrupt("it has more positions than sources can have".to_owned()));
+        return Err(corrupt("it has too many source positions".to_owned()));
     }
     let texts = [&manifest.job_name, &manifest.nonce.0, &manifest.graph_hash].into_iter();
     let texts = texts.chain(manifest.operators.iter().map(|operator| &operator.uid));
@@ -126,7 +126,7 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
     let texts = texts.chain(splits().filter_map(|split| split.context.log_id.as_ref()));
     for text in texts.chain(splits().map(|split| &split.split)) {
         if text.is_empty() || text.len() > NAME_BYTES_MAX || text.chars().any(char::is_control) {
-            return Err(corrupt(format!("{:?} is no name", text.chars().take(80).collect::<String>())));
+            return Err(corrupt(format!("{:?} is not a valid name", text.chars().take(80).collect::<String>())));
         }
     }
     Ok(())
@@ -142,7 +142,7 @@ pub(crate) async fn copy(entry: SnapshotEntry, origin: Origin, stop: Stop) -> Re
         let target = Stoppable { store: open_store(&to)?, stop };
         let manifest = read_manifest(&source)?;
         if manifest.nonce != nonce {
-            return Err(Error::new(Code::FailedPrecondition, format!("{from} holds another savepoint by now")));
+            return Err(Error::new(Code::FailedPrecondition, format!("{from} now holds a different savepoint")));
         }
         target.prepare()?;
         for file in manifest.files() {

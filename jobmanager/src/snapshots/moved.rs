@@ -41,7 +41,7 @@ pub(crate) async fn follow(node: &Node<Machine>, configured: [&str; 2]) -> Resul
         Ok(found.collect::<Vec<_>>())
     });
     let Ok(found) = tokio::time::timeout(ANSWER_WITHIN, looked).await else {
-        tracing::warn!("could not find out in time whether the directories of snapshots have moved");
+        tracing::warn!("timed out checking whether the snapshot directories have moved");
         return Ok(());
     };
     for (to, from) in found? {

@@ -37,7 +37,7 @@ pub(crate) async fn check_streams(store: &StoreClient, restoring: &Restoring) ->
     match extents::deleted(&store.only(restoring.store.as_ref())?, job, positions).await? {
         None => Ok(()),
         Some(reason) => {
-            let error = Error::new(Code::OffsetTruncated, "the streams no longer hold what the snapshot goes on from");
+            let error = Error::new(Code::OffsetTruncated, "the snapshot's offsets are no longer in the streams");
             Err(Unprepared::CutOff(error.with_detail(reason)))
         }
     }

@@ -127,9 +127,9 @@ impl Root {
         if is_there {
             return Ok(());
         }
-        Err(Error::unavailable(format!("the storage of snapshots is not mounted at {}", self.path.display()))
+        Err(Error::unavailable(format!("the snapshot storage is not mounted at {}", self.path.display()))
             .with_detail(format!("{} does not exist", directory.describe(&self.mark)))
-            .with_hint("Mount it. If what it held is lost for good, create that file, empty: then it counts as lost."))
+            .with_hint("Mount it. If its contents are permanently lost, create that file (empty) to confirm the loss."))
     }
 
     fn mark(&self) -> Result<()> {

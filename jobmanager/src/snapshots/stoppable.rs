@@ -35,7 +35,7 @@ impl Stopper {
 
 impl Drop for Stopper {
     fn drop(&mut self) {
-        self.stop(Error::unavailable("the JobManager has given up its work"));
+        self.stop(Error::unavailable("the JobManager aborted the operation"));
     }
 }
 

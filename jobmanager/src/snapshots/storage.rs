@@ -32,7 +32,7 @@ const FILES_PER_LOOK_MIN: usize = 32;
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(Error::internal("file work was broken off").with_detail(error.to_string())))
+        .unwrap_or_else(|error| Err(Error::internal("a file operation was interrupted").with_detail(error.to_string())))
 }
 
 /// The manifest of a snapshot.
@@ -101,7 +101,7 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
         || "a TaskManager".to_owned(),
         |Placement { task_manager, data_address, .. }| format!("TaskManager {task_manager} ({data_address})"),
     );
-    let message = format!("state that {writer} has written to {directory} is not there for the JobManager");
+    let message = format!("state that {writer} has written to {directory} is not visible to the JobManager");
     Err(Error::new(Code::FailedPrecondition, message).with_detail(found).with_hint(
         "Checkpoints and savepoints go to storage that the JobManagers and all TaskManagers share, under the same path: \
          mount it there, or choose another directory (`snapshots.checkpoint_dir`, `snapshots.savepoint_dir`).",
@@ -115,7 +115,7 @@ fn first_missing(directory: &str, files: Vec<WrittenFile>) -> Result<Option<(Wri
         // Opened, as a network file system may otherwise tell an older length.
         let found = match store.open(&file.path).and_then(|found| found.len()) {
             Ok(bytes) if bytes == file.bytes => continue,
-            Ok(bytes) => format!("{} has {bytes} bytes of {}", store.describe(&file.path), file.bytes),
+            Ok(bytes) => format!("{} has {bytes} bytes, expected {}", store.describe(&file.path), file.bytes),
             Err(error) if error.code == Code::NotFound => format!("{} does not exist", store.describe(&file.path)),
             Err(error) => return Err(error),
         };
@@ -189,7 +189,7 @@ fn check_named(manifest: &Manifest, snapshot: Option<&SnapshotId>, directory: &s
     match snapshot.filter(|snapshot| **snapshot != manifest.snapshot) {
         None => Ok(()),
         Some(snapshot) => Err(Error::new(Code::Corrupt, format!("{directory} does not hold snapshot {snapshot}"))
-            .with_detail(format!("the manifest there is that of {}", manifest.snapshot))),
+            .with_detail(format!("the manifest there belongs to {}", manifest.snapshot))),
     }
 }
 
@@ -238,19 +238,19 @@ pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
         // Its user may have put something else in its place, such as an archive of it, or may have wanted it where there can be none.
         let store = open_directory(&directory)?;
         if store.kind()? != Kind::Directory {
-            tracing::info!(%snapshot, directory, "there is no such directory: what else may lie there is somebody else's");
+            tracing::info!(%snapshot, directory, "the snapshot's path is not a directory: leaving it untouched");
             return Ok(());
         }
         if let Ok(manifest) = read_manifest(store.as_ref())
             && manifest.nonce != nonce
         {
-            tracing::warn!(%snapshot, directory, other = %manifest.snapshot, "left a directory of another snapshot");
+            tracing::warn!(%snapshot, directory, other = %manifest.snapshot, "directory not removed: it holds another snapshot");
             return Ok(());
         }
         delete_manifest(store.as_ref())?;
         failpoint::reach("delete.manifest");
         if !delete_snapshot(store.as_ref())? {
-            tracing::info!(%snapshot, directory, "left a snapshot's directory: other files are in it");
+            tracing::info!(%snapshot, directory, "snapshot directory not removed: it contains other files");
         }
         if checkpoint {
             remove_if_empty(Path::new(&directory).parent());

@@ -102,7 +102,7 @@ fn naming(record: &JobRecord, sink: &CommittedSink, error: Error) -> Error {
         return error;
     }
     let detail = error.to_string();
-    let message = format!("output of job {} to {} could not be settled", record.id, sink.place);
+    let message = format!("output of job {} to {} could not be committed or aborted", record.id, sink.place);
     Error { message, ..error }.with_detail(detail)
 }
 
@@ -123,7 +123,7 @@ fn combine(results: Vec<Result<()>>) -> Result<()> {
 }
 
 fn connector(sink: &CommittedSink) -> Result<&'static dyn Control> {
-    of(sink.table.kind).ok_or_else(|| Error::internal(format!("nobody commits output to {}", sink.place)))
+    of(sink.table.kind).ok_or_else(|| Error::internal(format!("there is no committer for output to {}", sink.place)))
 }
 
 /// Marks all places that a job writes to for its newest attempt, where that is needed to know them again.

@@ -127,7 +127,7 @@ pub(crate) async fn acknowledge_groups(
 pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: &SnapshotEntry) {
     for (connector, sources) in by_connector(job) {
         if let Err(error) = connector.keep(store, &sources, entry).await {
-            tracing::warn!(snapshot = %entry.id, code = %error.code, %error, "could not move the reader groups on");
+            tracing::warn!(snapshot = %entry.id, code = %error.code, %error, "could not advance the reader groups");
         }
     }
 }

@@ -61,7 +61,10 @@ async fn a_second_task_manager_of_one_name_is_refused_while_the_first_one_is_the
     let mut jobmanager = cluster.start().await;
     let mut first = TaskManager::join_from("a:1", &jobmanager, "tm", 1, vec![]).await;
     let refused = from_status(&TaskManager::refused_from("b:1", &jobmanager, "tm", 1).await);
-    assert_eq!((refused.code, refused.message.as_str()), (Code::AlreadyExists, "there is another TaskManager tm"));
+    assert_eq!(
+        (refused.code, refused.message.as_str()),
+        (Code::AlreadyExists, "another TaskManager is already registered as tm")
+    );
     assert_eq!(refused.detail.as_deref(), Some("it is registered from a:1, this one from b:1"));
     let (_, deployment) = jobmanager.run_on(&mut first, cluster.script("")).await;
 

@@ -25,7 +25,7 @@ async fn a_job_waits_for_storage_that_is_not_mounted_and_goes_on_from_its_snapsh
     std::fs::create_dir(&root).unwrap();
     let mut jobmanager = cluster.start().await;
     let mut worker = TaskManager::join(&jobmanager, "worker", 1, vec![]).await;
-    let missing = format!("the storage of snapshots is not mounted at {}", root.display());
+    let missing = format!("the snapshot storage is not mounted at {}", root.display());
     let waits = |detail: &client::JobDetail| {
         let failure = detail.summary.as_ref().and_then(|job| job.failure.clone());
         failure.map(Error::from).is_some_and(|error| error.code == Code::Unavailable && error.message == missing)
@@ -142,7 +142,7 @@ async fn a_snapshot_whose_files_the_jobmanager_does_not_see_fails_and_names_who_
     let name = format!("{}-t.state.arrow", state_file_prefix(&worker.subtasks(&deployment)[0], 0));
     worker.files = vec![StateFile { path: name.clone(), table: "t".to_owned(), bytes: 5, ..StateFile::default() }];
     // It is on the worker's own disk; then a part of it is there; then all.
-    for (there, found) in [("", "does not exist"), ("par", "has 3 bytes of 5"), ("whole", "")] {
+    for (there, found) in [("", "does not exist"), ("par", "has 3 bytes, expected 5"), ("whole", "")] {
         let asked = jobmanager.savepoint(&job, &format!("asked-{there}"), None);
         let barrier = worker.trigger().await;
         let directory = std::path::PathBuf::from(&barrier.barrier.directory);

@@ -132,7 +132,7 @@ fn script(sources: &[&str]) -> String {
 /// Whether another store has kept the job from starting again.
 fn waits_for_its_store(detail: &client::JobDetail) -> bool {
     let mut errors = detail.failures.iter().filter_map(|failure| failure.error.as_ref());
-    errors.any(|error| error.message.starts_with("another stream store answers"))
+    errors.any(|error| error.message.starts_with("a different stream store is running"))
 }
 
 fn split(offset: u64) -> Vec<(String, u64)> {
@@ -243,7 +243,7 @@ async fn another_store_in_the_place_of_the_jobs_marks_no_snapshot_damaged_and_jo
         let refused = from_status(&soon(jobmanager.client.submit(restore.clone())).await.unwrap_err());
         assert_eq!(refused.code, Code::Unavailable);
         // The connection to the first store may have to be lost first.
-        if refused.message.starts_with("another stream store answers") {
+        if refused.message.starts_with("a different stream store is running") {
             break refused;
         }
     };
@@ -317,7 +317,7 @@ async fn whoever_cancels_a_job_that_has_finished_but_for_its_output_is_told_so()
     let shows_the_cause = |detail: &client::JobDetail| matches!(&detail.waiting_for[..], [wait] if wait.starts_with("its output to be committed: "));
     jobmanager.until(&job, shows_the_cause).await;
     let refused = from_status(&soon(jobmanager.client.cancel_job(job_request(&job))).await.unwrap_err());
-    let expected = format!("job {job} is FINISHED already, but for its output");
+    let expected = format!("job {job} is already FINISHED, but its output is still pending");
     assert_eq!((refused.code, refused.message), (Code::FailedPrecondition, expected));
     jobmanager.stop().await;
 }

@@ -260,7 +260,7 @@ impl TryFrom<client::SetPolicyRequest> for RetentionPolicy {
         } = request;
         let schedule = match (every_ms, cron) {
             (Some(_), Some(_)) => {
-                return Err(Error::invalid("savepoints are taken either at an interval or by a cron expression"));
+                return Err(Error::invalid("a savepoint schedule cannot have both an interval and a cron expression"));
             }
             (Some(ms), None) => Some(Schedule::EveryMs(ms)),
             (None, Some(expression)) => Some(Schedule::Cron(expression)),

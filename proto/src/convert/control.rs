@@ -613,7 +613,7 @@ impl TryFrom<pb::TaskManagerMessage> for FromTaskManager {
             Message::SnapshotDeclined(declined) => Self::SnapshotDeclined(declined.try_into()?),
             Message::GrantWanted(request) => Self::GrantWanted(request.try_into()?),
             Message::WritersStopped(stopped) => Self::WritersStopped(stopped.try_into()?),
-            Message::Part(_) => return Err(Error::invalid("a part is no message")),
+            Message::Part(_) => return Err(Error::invalid("expected a complete message, but received a message part")),
         })
     }
 }

@@ -29,7 +29,7 @@ impl TryFrom<pb::Declaration> for Declaration {
 /// The kind that is written so.
 fn object_kind(text: &str) -> Result<ObjectKind> {
     let found = ObjectKind::ALL.into_iter().find(|kind| kind.to_string() == text);
-    found.ok_or_else(|| Error::invalid(format!("nothing known here is a {text:?}")))
+    found.ok_or_else(|| Error::invalid(format!("unknown kind of catalog object {text:?}")))
 }
 
 impl From<Session> for pb::Session {
@@ -84,8 +84,7 @@ impl TryFrom<stored::DeclarationChange> for DeclarationChange {
 
     fn try_from(change: stored::DeclarationChange) -> Result<Self> {
         use stored::declaration_change::Change;
-        let how = Change::try_from(change.change)
-            .map_err(|_| Error::invalid("something is declared in a way that is not known here"))?;
+        let how = Change::try_from(change.change).map_err(|_| Error::invalid("unknown kind of catalog change"))?;
         let declaration: Declaration = required("declaration", change.declaration)?.try_into()?;
         Ok(match how {
             Change::Create => Self::Create(declaration),

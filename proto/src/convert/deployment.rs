@@ -179,7 +179,7 @@ impl TryFrom<pb::JobManagerMessage> for ToTaskManager {
             Message::Finish(finish) => Self::Finish(finish.try_into()?),
             Message::SnapshotOutcome(outcome) => Self::SnapshotOutcome(outcome.try_into()?),
             Message::Grant(grant) => Self::Grant(grant.try_into()?),
-            Message::Part(_) => return Err(Error::invalid("a part is no message")),
+            Message::Part(_) => return Err(Error::invalid("expected a complete message, but received a message part")),
             Message::Heartbeat(pb::Heartbeat { term, progress: _ }) => Self::Heartbeat(Term(term)),
         })
     }

@@ -49,7 +49,7 @@ impl TryFrom<pb::JobGraph> for JobGraph {
     fn try_from(graph: pb::JobGraph) -> Result<Self> {
         let pb::JobGraph { version, name, options, operators, edges, expression_version } = graph;
         if version != VERSION {
-            return Err(Error::new(Code::Unsupported, format!("job graph of encoding version {version}"))
+            return Err(Error::new(Code::Unsupported, format!("unsupported job graph encoding version {version}"))
                 .with_hint(format!("This build reads version {VERSION}; run the same version of every process.")));
         }
         let graph = JobGraph {

@@ -639,12 +639,13 @@ pub(super) fn check_version(version: u32) -> Result<()> {
     }
     Err(Error::new(Code::Unsupported, format!("metadata of version {version} cannot be read by this build"))
         .with_detail(format!("it reads version {VERSION}"))
-        .with_hint("Start the JobManager of the version that wrote it."))
+        .with_hint("Start the JobManager version that wrote it."))
 }
 
 pub(super) fn decode<M: Message + Default>(what: &str, bytes: &[u8]) -> Result<M> {
-    M::decode(bytes)
-        .map_err(|error| Error::new(Code::Corrupt, format!("not a metadata {what}")).with_detail(error.to_string()))
+    M::decode(bytes).map_err(|error| {
+        Error::new(Code::Corrupt, format!("could not decode a metadata {what}")).with_detail(error.to_string())
+    })
 }
 
 pub(super) fn optional<T: ToString>(value: Option<&T>) -> String {

@@ -26,7 +26,7 @@ use weir_types::{Error, Result};
 
 /// The value of a field that its sender must set.
 pub(crate) fn required<T>(what: &str, value: Option<T>) -> Result<T> {
-    value.ok_or_else(|| Error::invalid(format!("message without its {what}")))
+    value.ok_or_else(|| Error::invalid(format!("the message is missing its {what}")))
 }
 
 /// Converts every element, or fails with the first that does not convert.

@@ -40,12 +40,12 @@ fn unit_from_pb(unit: i32) -> Result<TimeUnit> {
 }
 
 fn required<T>(what: &str, value: Option<T>) -> Result<T> {
-    value.ok_or_else(|| Error::invalid(format!("a type without its {what}")))
+    value.ok_or_else(|| Error::invalid(format!("a type is missing its {what}")))
 }
 
 fn unknown() -> Error {
     Error::new(Code::Unsupported, "a column has a type that this release does not know")
-        .with_hint("Run the newest of the releases that have worked with this cluster.")
+        .with_hint("Run the newest release that has been used with this cluster.")
 }
 
 impl From<&DataType> for pb::Type {
@@ -84,7 +84,7 @@ impl TryFrom<pb::Type> for DataType {
                 (Ok(precision @ 1..=38), Ok(scale)) if scale.unsigned_abs() <= precision => {
                     Self::Decimal128(precision, scale)
                 }
-                _ => return Err(Error::invalid(format!("there is no DECIMAL({precision}, {scale})"))),
+                _ => return Err(Error::invalid(format!("DECIMAL({precision}, {scale}) is not a valid type"))),
             },
             Kind::Time(unit) => match unit_from_pb(unit)? {
                 unit @ (TimeUnit::Second | TimeUnit::Millisecond) => Self::Time32(unit),
@@ -99,7 +99,7 @@ impl TryFrom<pb::Type> for DataType {
                 let entries = Field::try_from(*required("entries", entries)?)?;
                 match entries.data_type() {
                     Self::Struct(fields) if fields.len() == 2 => Self::Map(Arc::new(entries), sorted),
-                    _ => return Err(Error::invalid("the entries of a MAP are no keys with values")),
+                    _ => return Err(Error::invalid("the entries of a MAP are not key-value pairs")),
                 }
             }
         })

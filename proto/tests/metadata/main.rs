@@ -241,7 +241,7 @@ fn what_a_job_was_restored_from_is_held_until_it_has_its_own() {
     state.apply(Millis(5), change(2, JobChange::Cancel)).unwrap();
     state.apply(Millis(5), change(2, JobChange::EndCancelled)).unwrap();
     let error = state.apply(Millis(6), delete(Savepoint, 1)).unwrap_err();
-    assert!(error.message.contains("is the last completed one"), "nobody holds it any more: {error}");
+    assert!(error.message.contains("is the last completed snapshot"), "nobody holds it any more: {error}");
 }
 
 #[test]

@@ -269,7 +269,7 @@ fn a_second_row_of_a_subquery_that_is_a_value_fails_the_job() {
         INSERT INTO found SELECT n + (SELECT m FROM (VALUES (1), (2)) AS v (m)) FROM (VALUES (5), (6)) AS w (n);";
     let error = run(script, &[Leg::to_the_end(1)]).expect_err("a second row");
     let said = format!("{} {}", error.message, error.detail.unwrap_or_default());
-    assert!(said.contains("a subquery that stands for a value has one row, not 2"), "{said}");
+    assert!(said.contains("a scalar subquery must return at most one row, not 2"), "{said}");
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn no_query_looks_at_all_pairs_whether_or_not_tables_have_keys() {
         let script = suite.in_files(has_keys, Path::new("/in")) + &all_written(suite, Path::new("/out"));
         let warnings = plan(&script, &PlanContext::default()).expect("a plan").warnings;
         assert_eq!(
-            warnings.iter().filter(|said| said.contains("pairs")).collect::<Vec<_>>(),
+            warnings.iter().filter(|said| said.contains("cross join")).collect::<Vec<_>>(),
             [""; 0],
             "{}",
             suite.name

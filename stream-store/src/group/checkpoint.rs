@@ -102,7 +102,7 @@ impl Checkpoints {
             return Ok(existing.describe());
         }
         if deadline <= now {
-            return Err(Error::new(Code::Timeout, format!("the deadline of checkpoint {id} has passed already")));
+            return Err(Error::new(Code::Timeout, format!("the deadline of checkpoint {id} has already passed")));
         }
         self.check_outstanding(&id, &owner, limits, is_managed)?;
         self.check_retained(&id, limits, &supersedes)?;
@@ -166,7 +166,7 @@ impl Checkpoints {
                 return Ok(checkpoint.describe());
             }
             state => {
-                return Err(Error::fenced(format!("checkpoint {id} takes no more offsets"))
+                return Err(Error::fenced(format!("checkpoint {id} no longer accepts offsets"))
                     .with_detail(format!("it is {state}")));
             }
         }
@@ -255,7 +255,7 @@ impl Checkpoints {
         match checkpoint.state {
             GroupCheckpointState::Completed => Ok(StreamCut(checkpoint.offsets.clone())),
             state => Err(Error::new(Code::FailedPrecondition, format!("checkpoint {id} is {state}"))
-                .with_hint("Only a completed checkpoint that is still kept has positions to go back to.")),
+                .with_hint("A group can be reset only to a completed checkpoint that is still retained.")),
         }
     }
 
@@ -282,8 +282,11 @@ fn unknown(id: &SnapshotId) -> Error {
 
 fn refusal(id: &SnapshotId, what: &str, limit: u32, blockers: &[&Checkpoint]) -> Error {
     let blockers: Vec<String> = blockers.iter().map(|checkpoint| checkpoint.id.to_string()).collect();
-    Error::new(Code::GroupLimitExceeded, format!("checkpoint {id} would exceed the limit of {limit} {what} ones"))
-        .with_detail(format!("in the way: {}", blockers.join(", ")))
-        .with_hint("Cancel or release one of those, or wait for it.")
-        .with_facts(Facts::GroupLimit { limit, blockers })
+    Error::new(
+        Code::GroupLimitExceeded,
+        format!("checkpoint {id} would exceed the limit of {limit} {what} checkpoints"),
+    )
+    .with_detail(format!("blocked by: {}", blockers.join(", ")))
+    .with_hint("Cancel or release one of those checkpoints, or wait for it.")
+    .with_facts(Facts::GroupLimit { limit, blockers })
 }

@@ -124,7 +124,7 @@ impl Groups {
                     (existing, wanted) if existing == wanted && *group.stream() == stream => Ok(group.info()),
                     (GroupMode::Managed { job }, _) => Err(in_use(&name, job)),
                     (GroupMode::Free, _) => {
-                        Err(Error::new(Code::AlreadyExists, format!("reader group {name} exists already"))
+                        Err(Error::new(Code::AlreadyExists, format!("reader group {name} already exists"))
                             .with_detail(format!("it reads stream {} with free readers", group.stream())))
                     }
                 };
@@ -156,7 +156,7 @@ impl Groups {
                 (GroupMode::Managed { job: owner }, None) if !force => return Err(in_use(name, owner)),
                 (GroupMode::Free, _) if !force && group.has_members() => {
                     return Err(Error::new(Code::FailedPrecondition, format!("reader group {name} has readers"))
-                        .with_hint("Stop them first, or force it."));
+                        .with_hint("Stop the readers first, or use --force."));
                 }
                 _ => {}
             }
@@ -246,19 +246,20 @@ impl Groups {
 }
 
 pub(crate) fn missing(name: &GroupName) -> Error {
-    Error::not_found(format!("reader group {name} does not exist")).with_hint("`weir group list` shows all of them.")
+    Error::not_found(format!("reader group {name} does not exist"))
+        .with_hint("`weir group list` shows all reader groups.")
 }
 
 fn in_use(name: &GroupName, job: &JobId) -> Error {
     Error::new(Code::GroupInUse, format!("reader group {name} belongs to job {job}"))
-        .with_hint("Use a reader group of another name.")
+        .with_hint("Use a different reader group name.")
 }
 
 fn load(path: &Path) -> Result<Group> {
     let bytes = read_file(path)?.unwrap_or_default();
     let GroupFile { version, group } = from_json(path, &bytes)?;
     if version != VERSION {
-        return Err(Error::new(Code::Corrupt, format!("{} is of a version unknown to this build", path.display())));
+        return Err(Error::new(Code::Corrupt, format!("{} has a version unknown to this build", path.display())));
     }
     Ok(group)
 }

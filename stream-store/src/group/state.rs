@@ -190,7 +190,7 @@ impl Group {
     fn join(&mut self, now: Millis, reader: ReaderId) -> Result<Reply> {
         if let GroupMode::Managed { job } = &self.mode {
             return Err(Error::new(Code::GroupInUse, format!("reader group {} belongs to job {job}", self.name))
-                .with_hint("Create a group of your own to read the stream beside it."));
+                .with_hint("Create a separate group to read the stream independently of the job."));
         }
         // What an earlier registration of this name had is up for division again, from its last positions.
         self.remove_member(&reader);
@@ -291,7 +291,7 @@ impl Group {
             // The same once more, because the answer was lost, must not rewind what has been read since.
             return match *current == assignment {
                 true => Ok(Reply::Done),
-                false => Err(Error::fenced(format!("attempt {attempt} of job {job} has been assigned already"))),
+                false => Err(Error::fenced(format!("attempt {attempt} of job {job} has already been assigned"))),
             };
         }
         self.check_partitions(assignment.rewinds.0.keys())?;

@@ -209,12 +209,12 @@ impl Partition {
         let file: &File = &writer.file;
         self.setup.disk.write_all_at(file, &mut slices, writer.position).map_err(|error| {
             let path = log_path(&self.setup.dir, writer.base);
-            let failed = Error::io(format!("{} could not be appended to", path.display()), &error);
+            let failed = Error::io(format!("could not append to {}", path.display()), &error);
             // Without this, half a frame would lie where the next one belongs.
             if let Err(error) = file.set_len(writer.position) {
                 self.poison(
-                    Error::io(format!("{} could not be cut back after a failed write", path.display()), &error)
-                        .with_hint("Restart the store; it cuts the file back when it opens it."),
+                    Error::io(format!("{} could not be truncated after a failed write", path.display()), &error)
+                        .with_hint("Restart the store; it truncates the file on startup."),
                 );
             }
             failed

@@ -39,7 +39,7 @@ use producers::Producers;
 use segment::{index_path, log_path};
 use segment_index::{SegmentIndex, SparseIndex};
 
-const POISONED: &str = "The partition takes no appends until the store is restarted; check the disk first.";
+const POISONED: &str = "The partition rejects appends until the store is restarted; check the disk first.";
 
 /// What a partition needs to know of its surroundings.
 #[derive(Clone)]
@@ -296,7 +296,7 @@ impl Partition {
             let seen = self.view.read().active.len;
             if let Err(error) = writer.file.set_len(seen) {
                 let path = log_path(&self.setup.dir, writer.base);
-                warn!(file = %path.display(), %error, "unsynced tail could not be cut off");
+                warn!(file = %path.display(), %error, "unsynced tail could not be truncated");
             }
         })?;
         writer.synced = writer.position;
@@ -339,7 +339,7 @@ impl Partition {
 
     fn poison(&self, error: Error) {
         let Self { setup, .. } = self;
-        tracing::error!(stream = %setup.stream, partition = %setup.id, %error, "partition takes no more appends");
+        tracing::error!(stream = %setup.stream, partition = %setup.id, %error, "partition no longer accepts appends");
         self.view.write().append_fault = Some(error);
     }
 

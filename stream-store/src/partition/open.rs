@@ -93,7 +93,7 @@ impl PartitionSetup {
         let path = head_path(&self.dir);
         let Some(bytes) = read_file(&path)? else { return Ok(Offset(0)) };
         let number = std::str::from_utf8(&bytes).ok().and_then(|text| text.parse().ok());
-        number.map(Offset).ok_or_else(|| corrupt(&path, 0, "the head is not a number"))
+        number.map(Offset).ok_or_else(|| corrupt(&path, 0, "the head offset is not a number"))
     }
 
     /// First offsets of the segments, in order. What was never finished being written is removed: a newest segment, and
@@ -119,7 +119,7 @@ impl PartitionSetup {
                 && !index_path(&self.dir, newest).exists()
                 && check_header(&File::open(&path).map_err(failed)?, &path, self.id, newest).is_err();
             if headless {
-                warn!(file = %path.display(), "segment was never finished being created, removed");
+                warn!(file = %path.display(), "removed a partially created segment");
                 remove(&path)?;
                 sync_dir(&self.dir)?;
                 bases.pop();
@@ -174,7 +174,7 @@ impl PartitionSetup {
         let path = log_path(&self.dir, base);
         let (mut file, mut len) = self.open_file(&path)?;
         if len < FILE_HEADER_LEN {
-            warn!(file = %path.display(), "segment was never finished being created, created anew");
+            warn!(file = %path.display(), "recreated a partially created segment");
             file = segment::create(&*self.disk, &self.dir, self.id, base)?;
             sync_dir(&self.dir)?;
             len = FILE_HEADER_LEN;
@@ -260,8 +260,8 @@ impl PartitionSetup {
         self.disk.sync(file).map_err(failed)?;
         if from < to && !segment::is_whole(file, path, from, to)? {
             // The system had not kept it in memory for long enough.
-            let what = format!("{} has lost bytes while it was opened", path.display());
-            return Err(Error::unavailable(what).with_hint("Start the store again; check the disk first."));
+            let what = format!("{} lost data while it was being opened", path.display());
+            return Err(Error::unavailable(what).with_hint("Check the disk, then restart the store."));
         }
         Ok(())
     }
@@ -271,7 +271,7 @@ impl PartitionSetup {
     fn lost_tail(&self, path: &Path, end: &WalkEnd, synced: SegmentSummary) -> Error {
         let (missing, offset) = (synced.len - end.position, synced.end);
         let what =
-            format!("{missing} bytes from here on had been synced and are gone, records {} to {offset}", end.offset);
+            format!("{missing} synced bytes are missing from this position on, records {} to {offset}", end.offset);
         let fault = corrupt(path, end.position, &what);
         error!(stream = %self.stream, partition = %self.id, error = %fault, synced = synced.len, "partition is damaged");
         fault
@@ -291,9 +291,9 @@ impl PartitionSetup {
             return Ok(Some(fault));
         }
         warn!(stream = %self.stream, partition = %self.id, file = %path.display(), position = end.position,
-            bytes = len - end.position, offset = %end.offset, reason = what, "torn write at the end of the log cut off");
+            bytes = len - end.position, offset = %end.offset, reason = what, "truncated a torn write at the end of the log");
         file.set_len(end.position)
-            .map_err(|error| io_error(format!("{} could not be cut back", path.display()), &error))?;
+            .map_err(|error| io_error(format!("{} could not be truncated", path.display()), &error))?;
         Ok(None)
     }
 }

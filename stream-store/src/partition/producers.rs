@@ -48,7 +48,7 @@ impl Producers {
         let ProducerStamp { producer, epoch, sequence, transaction: _ } = stamp;
         let known = self.known.get(producer);
         if let Some(newer) = known.filter(|known| known.epoch > *epoch) {
-            return Err(Error::fenced(format!("producer {producer} has been replaced by a newer incarnation"))
+            return Err(Error::fenced(format!("producer {producer} has been fenced by a newer instance"))
                 .with_detail(format!("its epoch is {}, this append has {epoch}", newer.epoch)));
         }
         let current = known.filter(|known| known.epoch == *epoch);
@@ -62,7 +62,7 @@ impl Producers {
         }
         Err(Error::new(Code::SequenceGap, format!("producer {producer} sent block {sequence} instead of {expected}"))
             .with_detail(match *sequence < expected {
-                true => "that block was appended too long ago to remember where".to_owned(),
+                true => "that block was appended too long ago: its offset is no longer known".to_owned(),
                 false => format!("blocks {expected} to {} are missing", sequence - 1),
             })
             .with_facts(Facts::SequenceGap { expected }))

@@ -202,7 +202,7 @@ impl Partition {
 
 fn truncated(from: Offset, head: Offset) -> Error {
     Error::new(Code::OffsetTruncated, format!("offset {from} has been truncated: the oldest one is {head}"))
-        .with_hint("Start from the head or a newer position, if losing the records between is acceptable.")
+        .with_hint("Start from the head or a newer position, if losing the records in between is acceptable.")
         .with_facts(Facts::OffsetTruncated { head })
 }
 

@@ -75,7 +75,7 @@ pub(crate) fn check_header(file: &File, path: &Path, partition: PartitionId, bas
     let known = (OLDEST_VERSION..=FILE_VERSION).find(|version| bytes == header(*version, partition, base));
     known.ok_or_else(|| {
         let what = match bytes.get(..8) == Some(FILE_MAGIC.as_slice()) {
-            true => "the segment's header is damaged, belongs to another partition, or is of another version",
+            true => "the segment's header is damaged, belongs to another partition, or has a different version",
             false => "this is not a segment file",
         };
         corrupt(path, 0, what)

@@ -39,12 +39,13 @@ impl<S> Admission<S> {
             return Ok(());
         }
         let at = call.uri().authority().map(|address| format!(" at {address}")).unwrap_or_default();
-        Err(Error::unavailable(format!("another stream store answers{at}"))
-            .with_detail(format!("its id is {here}, that of the store with the streams is {meant}"))
+        Err(Error::unavailable(format!("a different stream store is running{at}"))
+            .with_detail(format!("its id is {here}, but the streams are in the store with id {meant}"))
             .with_hint(format!(
-                "Start it in the data directory of that one, whose disk may not be mounted. If that is lost for good, \
-                 add the line {meant} to the file `id` in the data directory of the store that answers, and start it \
-                 again: it then stands in for the lost one, as if all streams there had been deleted."
+                "Start it with the original store's data directory, whose disk may not be mounted. If that \
+                 directory is permanently lost, add the line {meant} to the file `id` in the running store's \
+                 data directory and restart it: it then replaces the lost store, as if all streams there had \
+                 been deleted."
             )))
     }
 }
@@ -108,10 +109,10 @@ fn leader(headers: &HeaderMap) -> Result<Option<(ClusterId, Term)>> {
     match (text(CLUSTER_HEADER), text(TERM_HEADER)) {
         (None, None) => Ok(None),
         (Some(cluster), Some(term)) => {
-            let term = term.parse().map_err(|_| Error::invalid(format!("{term:?} is no term")))?;
+            let term = term.parse().map_err(|_| Error::invalid(format!("{term:?} is not a valid leader term")))?;
             Ok(Some((ClusterId::new(cluster)?, Term(term))))
         }
-        _ => Err(Error::invalid("a leader names its cluster and its term")),
+        _ => Err(Error::invalid("a leader must specify both its cluster and its term")),
     }
 }
 

@@ -63,7 +63,7 @@ impl StoreAuthenticator {
             return Ok(());
         }
         let keyring = serde_json::from_str(&json)
-            .map_err(|error| Error::invalid("that is no keyring").with_detail(error.to_string()))?;
+            .map_err(|error| Error::invalid("invalid keyring").with_detail(error.to_string()))?;
         // First: a full disk keeps no token from being revoked.
         *self.0.keyring.write() = Some(keyring);
         saved.clear();
@@ -82,8 +82,8 @@ impl Authenticator for StoreAuthenticator {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
         match &*self.0.keyring.read() {
             Some(keyring) => keyring.identify(token, Millis(now.as_millis() as u64)),
-            None => Err(Error::unavailable("no JobManager has told the store yet which tokens are good")
-                .with_hint("Start one with this store's address, and a certificate of the same CA.")),
+            None => Err(Error::unavailable("the store has not yet received the valid tokens from a JobManager")
+                .with_hint("Start a JobManager with this store's address and a certificate from the same CA.")),
         }
     }
 
@@ -113,7 +113,7 @@ pub(super) fn read<T: DeserializeOwned>(file: &std::path::Path) -> Option<T> {
     if let Err(error) = &read
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        tracing::warn!(file = %file.display(), %error, "going on without what a file says");
+        tracing::warn!(file = %file.display(), %error, "ignoring a file that could not be read");
     }
     read.ok()
 }

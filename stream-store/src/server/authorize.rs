@@ -141,7 +141,7 @@ impl Context {
                 let name = GroupName::new(name)?;
                 check(&stream.parse()?, format!("group {name}"))?;
                 if self.store.describe_group(&name).is_ok_and(|group| !caller.rights.sees(group.stream.scope())) {
-                    return Err(Error::new(Code::AlreadyExists, format!("the name of reader group {name} is taken")));
+                    return Err(Error::new(Code::AlreadyExists, format!("reader group name {name} is already in use")));
                 }
             }
         }
@@ -187,7 +187,7 @@ impl<'a> Wants<'a> {
     }
 
     fn for_a_job(self, is_so: bool) -> Self {
-        Self { for_admins: self.for_admins.or(is_so.then_some("acting for a job")), ..self }
+        Self { for_admins: self.for_admins.or(is_so.then_some("acting on behalf of a job")), ..self }
     }
 }
 

@@ -46,7 +46,9 @@ fn snapshot(id: String) -> Result<SnapshotId, Status> {
 }
 
 fn actor(by: Option<pb::Actor>) -> Result<GroupActor, Status> {
-    by.ok_or_else(|| Error::invalid("the request does not say who acts")).and_then(TryInto::try_into).map_err(status)
+    by.ok_or_else(|| Error::invalid("the request does not specify an actor"))
+        .and_then(TryInto::try_into)
+        .map_err(status)
 }
 
 /// A reader's message, checked.
@@ -253,13 +255,13 @@ impl Groups for GroupsService {
     async fn note_refusal(&self, request: Request<pb::RefusalNote>) -> Result<Response<pb::Empty>, Status> {
         let pb::RefusalNote { snapshot: id, job, reason } = request.into_inner();
         let (snapshot, job) = (snapshot(id)?, JobId::new(job).map_err(status)?);
-        tracing::info!(%snapshot, %job, reason, "snapshot refused, no group was asked");
+        tracing::info!(%snapshot, %job, reason, "snapshot rejected before any reader group was contacted");
         Ok(Response::new(pb::Empty {}))
     }
 
     async fn reset(&self, request: Request<pb::ResetRequest>) -> Result<Response<pb::GroupInfo>, Status> {
         let (pb::ResetRequest { group, job: owner, to }, pass) = self.0.pass(request).await?;
-        let to = to.ok_or_else(|| status(Error::invalid("the request does not say where to reset to")))?;
+        let to = to.ok_or_else(|| status(Error::invalid("the request does not specify a reset position")))?;
         let target = to.try_into().map_err(status)?;
         let info = pass.end(self.0.store.reset_group(&group_name(group)?, job(owner)?, target).await)?;
         Ok(Response::new((&info).into()))

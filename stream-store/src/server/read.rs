@@ -66,7 +66,7 @@ pub(crate) async fn serve(
     mut requests: Streaming<pb::ReadRequest>,
 ) -> Result<Replies, Status> {
     let Some(pb::ReadRequest { kind: Some(Kind::Open(open)) }) = requests.message().await? else {
-        return Err(status(Error::invalid("a read begins with the message that opens it")));
+        return Err(status(Error::invalid("the first message of a read must be an open request")));
     };
     context.check(&call_context, &open).await.map_err(status)?;
     let pb::ReadOpen { stream, from, until, credit, isolation } = open;
@@ -149,7 +149,7 @@ impl Session {
                     Ok(Some(pb::ReadRequest { kind: Some(Kind::Credit(bytes)) })) => {
                         self.credit = self.credit.saturating_add(bounded(bytes));
                     }
-                    Ok(Some(_)) => return Err(Error::invalid("a read that is open takes nothing but credit")),
+                    Ok(Some(_)) => return Err(Error::invalid("an open read accepts only credit messages")),
                     // The client has gone, or is not interested any more.
                     Ok(None) | Err(_) => return Ok(()),
                 },

@@ -72,7 +72,7 @@ impl Committers {
         self.senders.lock().clear();
         for thread in self.threads.lock().drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a commit thread had panicked");
+                tracing::error!("a commit thread panicked");
             }
         }
     }

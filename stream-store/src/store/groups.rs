@@ -79,14 +79,14 @@ impl Inner {
 fn view(reply: Reply) -> Result<MemberView> {
     match reply {
         Reply::View(view) => Ok(view),
-        _ => Err(Error::internal("a reader's command was not answered with its view")),
+        _ => Err(Error::internal("a reader command did not return the reader's view")),
     }
 }
 
 fn checkpoint(reply: Reply) -> Result<GroupCheckpoint> {
     match reply {
         Reply::Checkpoint(checkpoint) => Ok(checkpoint),
-        _ => Err(Error::internal("a checkpoint's command was not answered with the checkpoint")),
+        _ => Err(Error::internal("a checkpoint command did not return the checkpoint")),
     }
 }
 

@@ -54,7 +54,7 @@ impl Terms {
             Some(bytes) => {
                 let TermsFile { version, clusters } = from_json(&path, &bytes)?;
                 if version != VERSION {
-                    let message = format!("{} is of a version unknown to this build", path.display());
+                    let message = format!("{} has a version unknown to this build", path.display());
                     return Err(Error::new(Code::Corrupt, message));
                 }
                 clusters
@@ -72,8 +72,8 @@ impl Terms {
             let highest = Arc::clone(&self.highest).read_owned().await;
             match highest.get(cluster.as_str()).copied() {
                 Some(known) if term.0 < known => {
-                    return Err(Error::fenced(format!("term {term} of cluster {cluster} is over"))
-                        .with_detail(format!("a leader of term {known} has given commands since")));
+                    return Err(Error::fenced(format!("term {term} of cluster {cluster} has been superseded"))
+                        .with_detail(format!("a leader of term {known} has since sent commands")));
                 }
                 Some(known) if term.0 == known => return Ok(Admitted { _held: highest }),
                 _ => {}
@@ -96,10 +96,14 @@ impl Terms {
             return Ok(());
         }
         if known.is_none() && highest.len() >= CLUSTERS_MAX {
-            return Err(Error::new(Code::ResourceExhausted, format!("{CLUSTERS_MAX} clusters use this store already"))
-                .with_hint(
-                    "Delete terms.json in its data directory while it is stopped: clusters that live come back.",
-                ));
+            return Err(Error::new(
+                Code::ResourceExhausted,
+                format!("this store has reached the limit of {CLUSTERS_MAX} clusters"),
+            )
+            .with_hint(
+                "Stop the store and delete terms.json in its data directory; active clusters register again \
+                     automatically.",
+            ));
         }
         let mut clusters = highest.clone();
         clusters.insert(cluster.as_str().to_owned(), term.0);

@@ -85,7 +85,7 @@ impl Maintenance {
         for thread in threads {
             // The last handle may be dropped on one of them, which then ends by itself.
             if thread.thread().id() != std::thread::current().id() && thread.join().is_err() {
-                error!("a maintenance thread had panicked");
+                error!("a maintenance thread panicked");
             }
         }
     }

@@ -210,7 +210,7 @@ impl Store {
             let root = inner.config.data_dir.clone();
             let emptied = apart("trash", move || empty_trash(&root)).await;
             // The stream is gone all the same; what is left of it goes with the next one, or at the next start.
-            let _ = emptied.inspect_err(|error| warn!(%error, "a deleted stream still takes room"));
+            let _ = emptied.inspect_err(|error| warn!(%error, "a deleted stream still uses disk space"));
             Ok(())
         });
         deletion.await.unwrap_or_else(|error| Err(failed(&error)))

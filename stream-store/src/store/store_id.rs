@@ -15,7 +15,9 @@ use crate::disk::{read_file, replace_file};
 /// store stays closed for that.
 pub(crate) fn of(dir: &Path) -> Vec<StoreId> {
     known_or_new(&dir.join("id"))
-        .inspect_err(|error| warn!(dir = %dir.display(), %error, "the store has no id for now"))
+        .inspect_err(
+            |error| warn!(dir = %dir.display(), %error, "could not read or write the store id, continuing without one"),
+        )
         .unwrap_or_default()
 }
 

@@ -79,10 +79,10 @@ impl Inner {
                 return Ok(existing.info());
             }
             let detail = match existing.options == options {
-                true => "it was made with the same options",
-                false => "it was made with other options",
+                true => "it was created with the same options",
+                false => "it was created with different options",
             };
-            return Err(Error::new(Code::AlreadyExists, format!("stream {name} exists already")).with_detail(detail));
+            return Err(Error::new(Code::AlreadyExists, format!("stream {name} already exists")).with_detail(detail));
         }
         let dir = self.new_stream_dir(name, &deleted);
         let unfinished = self.config.data_dir.join("trash").join(format!("new-{}-{}", name.scope(), name.stream()));
@@ -121,7 +121,7 @@ impl Inner {
         if let Some(group) = groups.first().filter(|_| !force) {
             let what = format!("stream {name} is read by reader group {}", group.name);
             return Err(Error::new(Code::FailedPrecondition, what)
-                .with_hint("Delete its reader groups first, or force it to delete them as well."));
+                .with_hint("Delete its reader groups first, or use --force to delete them as well."));
         }
         for group in &groups {
             self.groups.delete(&group.name, None, true)?;
@@ -175,7 +175,7 @@ pub(crate) fn empty_trash(root: &Path) -> Result<()> {
 
 fn missing(name: &StreamName) -> Error {
     Error::not_found(format!("stream {name} does not exist"))
-        .with_hint("`weir stream list` shows all of them; `weir stream create` makes one.")
+        .with_hint("`weir stream list` shows all streams; `weir stream create` creates one.")
 }
 
 /// Refuses to delete what a pin or a transaction holds.
@@ -184,12 +184,12 @@ fn check_free(stream: &StreamState, pins: &Pins) -> Result<()> {
     if let Some(holder) = pins.holder() {
         warn!(stream = %name, %holder, "deletion refused: pinned");
         return Err(Error::new(Code::FailedPrecondition, format!("stream {name} is pinned by {holder}"))
-            .with_hint("Delete those snapshots or pins first, or force it."));
+            .with_hint("Delete those snapshots or pins first, or use --force."));
     }
     if let Some(transaction) = stream.pending_transaction() {
-        let what = format!("stream {name} has a transaction that is not decided, {transaction}");
+        let what = format!("stream {name} has a pending transaction, {transaction}");
         return Err(Error::new(Code::FailedPrecondition, what)
-            .with_hint("`weir stream transactions` lists and aborts them; or force it."));
+            .with_hint("List and abort transactions with `weir stream transactions`, or use --force."));
     }
     Ok(())
 }
@@ -217,7 +217,7 @@ pub(crate) fn open_streams(config: &Arc<StoreConfig>, disk: &Arc<dyn Disk>) -> R
                             "Restore the file from a copy and restart the store, or delete the stream: \
                              `weir stream delete --force`."
                         }
-                        _ => "The stream may be whole: restart the store once the file can be read.",
+                        _ => "The stream may be intact: restart the store once the file can be read.",
                     };
                     let error = error.with_hint(hint);
                     error!(dir = %dir.display(), %error, "stream could not be opened");

@@ -84,7 +84,7 @@ pub(crate) fn check_options(options: &StreamOptions) -> Result<()> {
         (RecordFormat::Arrow, Some(schema)) => decode_schema(schema).map(drop),
         (RecordFormat::Arrow, None) => Err(Error::invalid("a stream of Arrow rows needs a schema")),
         (RecordFormat::Bytes, None) => Ok(()),
-        (RecordFormat::Bytes, Some(_)) => Err(Error::invalid("a stream of bytes records has no Arrow schema")),
+        (RecordFormat::Bytes, Some(_)) => Err(Error::invalid("a stream of bytes records cannot have an Arrow schema")),
     }
 }
 
@@ -125,7 +125,7 @@ impl StreamState {
         let bytes = read_file(&path)?.ok_or_else(|| corrupt(&path, 0, "the file is missing"))?;
         let StreamFile { version, name, created_at_ms, options } = from_json(&path, &bytes)?;
         if version != VERSION {
-            return Err(corrupt(&path, 0, "the file is of a version unknown to this build"));
+            return Err(corrupt(&path, 0, "the file has a version unknown to this build"));
         }
         let schema = options.arrow_schema.as_deref().map(decode_schema).transpose();
         let schema = schema.map_err(|error| corrupt(&path, 0, &error.to_string()))?;
@@ -175,7 +175,7 @@ impl StreamState {
             Some(Ok(partition)) => Ok(partition),
             Some(Err(error)) => Err(error.clone()),
             None => Err(Error::not_found(format!("stream {} has no partition {partition}", self.name))
-                .with_detail(format!("it has {} partitions, from 0", self.partitions.len()))),
+                .with_detail(format!("it has {} partitions, numbered from 0", self.partitions.len()))),
         }
     }
 
@@ -188,7 +188,7 @@ impl StreamState {
     pub(crate) fn check_block(&self, block: &RecordBlock) -> Result<()> {
         if block.format() != self.options.format {
             return Err(Error::invalid(format!(
-                "stream {} holds {} records, the block {} records",
+                "stream {} holds {} records, but the block holds {} records",
                 self.name,
                 self.options.format,
                 block.format()
@@ -289,11 +289,12 @@ impl StreamState {
                 return Err(Error::invalid(format!("partition {id} ends at {end}, before {offset}")));
             }
             if let Some((transaction, first)) = self.undecided_before(partition, *offset) {
-                let what = format!("transaction {transaction} has records before offset {offset} and is not decided");
+                let what = format!("transaction {transaction} has records before offset {offset} and is still pending");
                 return Err(Error::new(Code::FailedPrecondition, what)
                     .with_detail(format!("in partition {id} they begin at {first}"))
                     .with_hint(
-                        "Truncate to there, or end the transaction: `weir stream transactions` lists and aborts.",
+                        "Truncate only up to its first record, or end the transaction: `weir stream \
+                         transactions` lists and aborts transactions.",
                     ));
             }
         }
@@ -306,8 +307,10 @@ impl StreamState {
             let holders: Vec<_> = overrun.iter().map(|holder| holder.as_str()).collect();
             let what = format!("stream {} is pinned by {first} before this cut", self.name);
             return Err(Error::new(Code::FailedPrecondition, what)
-                .with_detail(format!("pins in the way: {}", holders.join(", ")))
-                .with_hint("Delete those snapshots or pins first, or force it and lose the ability to restore them."));
+                .with_detail(format!("blocking pins: {}", holders.join(", ")))
+                .with_hint(
+                    "Delete those snapshots or pins first, or use --force and lose the ability to restore them.",
+                ));
         }
         let truncate = |(id, offset): (&PartitionId, &Offset)| self.partition(*id)?.truncate(*offset).map(drop);
         let truncated = cut.0.iter().map(truncate).fold(Ok(()), Result::and);
@@ -323,7 +326,7 @@ impl StreamState {
         match done {
             Ok(()) => *log_throttle = LogThrottle::default(),
             Err(error) if log_throttle.is_due(now) => {
-                warn!(stream = %self.name, %error, "maintenance failed, it is tried again")
+                warn!(stream = %self.name, %error, "maintenance failed and will be retried")
             }
             Err(_) => {}
         }
@@ -359,7 +362,7 @@ impl StreamState {
         }
         let was_held = self.retention_is_held.swap(held_by.is_some(), Ordering::Relaxed);
         if let Some(holder) = held_by.filter(|_| !was_held) {
-            warn!(stream = %self.name, %holder, snapshot = about(&holder), "retention is held up by a pin");
+            warn!(stream = %self.name, %holder, snapshot = about(&holder), "retention is blocked by a pin");
         }
         outcome.and(self.catch_up(&mut pins))
     }

@@ -52,7 +52,7 @@ impl Journal {
         let open = || {
             let file = OpenOptions::new().append(true).open(&path)?;
             if whole < bytes.len() {
-                warn!(path = %path.display(), bytes = bytes.len() - whole, "cut off what a crash had left unfinished");
+                warn!(path = %path.display(), bytes = bytes.len() - whole, "truncated an incomplete pin journal entry left by a crash");
                 file.set_len(whole as u64)?;
                 file.sync_data()?;
             }
@@ -96,7 +96,7 @@ impl Journal {
     pub(super) fn restart(&mut self) {
         (self.file, self.bytes) = (None, 0);
         if let Err(error) = remove(&self.path) {
-            warn!(path = %self.path.display(), %error, "an old journal of pins stays, and says nothing any more");
+            warn!(path = %self.path.display(), %error, "could not remove an obsolete pin journal; it will be ignored");
         }
     }
 }

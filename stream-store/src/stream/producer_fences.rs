@@ -55,7 +55,7 @@ impl Fences {
             Some(bytes) => {
                 let FencesFile { version, fences } = from_json(&path, &bytes)?;
                 if version != VERSION {
-                    return Err(corrupt(&path, 0, "the file is of a version unknown to this build"));
+                    return Err(corrupt(&path, 0, "the file has a version unknown to this build"));
                 }
                 fences.into_iter().map(|fence| (fence.name.to_string(), fence)).collect()
             }
@@ -114,7 +114,7 @@ fn check(raised: &BTreeMap<String, Fence>, producer: &ProducerId, epoch: Epoch) 
     let prefixes = name.match_indices(PART).map(|(at, _)| &name[..at]).chain([name]);
     match prefixes.filter_map(|prefix| raised.get(prefix)).find(|fence| fence.epoch > epoch) {
         None => Ok(()),
-        Some(fence) => Err(Error::fenced(format!("producer {producer} has been replaced by a newer incarnation"))
+        Some(fence) => Err(Error::fenced(format!("producer {producer} has been fenced by a newer instance"))
             .with_detail(format!("epochs of {} below {} are fenced off, this is {epoch}", fence.name, fence.epoch))
             .with_facts(Facts::Fenced { below: fence.epoch })),
     }

@@ -234,7 +234,7 @@ fn a_transaction_that_is_being_prepared_keeps_no_other_waiting_for_the_disk() {
         store.begin_transaction(&name(), spec("other")).await.unwrap();
         store.append(&name(), P0, block(&["plain".to_owned()]), None).await.unwrap();
         let late = append(1).await.unwrap_err();
-        assert_eq!(late.message, "transaction slow is being prepared and takes no more records");
+        assert_eq!(late.message, "transaction slow is being prepared and accepts no more records");
         end.send(()).unwrap();
         prepared.await.unwrap().unwrap();
         store.commit_transactions(&name(), vec![slow.id.clone()]).await.unwrap();

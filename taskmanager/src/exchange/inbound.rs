@@ -121,7 +121,7 @@ impl Lane {
     fn admit(&self, cost: u64) -> Result<()> {
         let cost = i64::try_from(cost).unwrap_or(i64::MAX);
         if self.credits.load(Ordering::Relaxed) <= 0 {
-            return Err(Error::invalid("a TaskManager sent more than its credits"));
+            return Err(Error::invalid("a TaskManager sent more than its credits allow"));
         }
         self.credits.fetch_sub(cost, Ordering::Relaxed);
         self.hold(cost)
@@ -145,7 +145,7 @@ impl PeerStream {
             let frame = tokio::select! {
                 frame = frames.message() => frame,
                 () = shutdown.cancelled() => {
-                    let error = Error::unavailable("the TaskManager shuts down");
+                    let error = Error::unavailable("the TaskManager is shutting down");
                     let _peer_gone = self.credits.try_send(Err(weir_proto::to_status(&error)));
                     break error;
                 }
@@ -153,7 +153,7 @@ impl PeerStream {
             match frame {
                 Ok(Some(frame)) => {
                     if let Err(error) = self.frame(frame) {
-                        tracing::warn!(peer = self.peer, %error, "peer broke the exchange protocol");
+                        tracing::warn!(peer = self.peer, %error, "peer violated the exchange protocol");
                         let _peer_gone = self.credits.try_send(Err(weir_proto::to_status(&error)));
                         break error;
                     }
@@ -169,7 +169,7 @@ impl PeerStream {
             }
         };
         if !self.channels.is_empty() {
-            tracing::info!(peer = self.peer, channels = self.channels.len(), %reason, "exchange broke off");
+            tracing::info!(peer = self.peer, channels = self.channels.len(), %reason, "exchange interrupted");
         }
         for channel in self.channels.into_values() {
             channel.lane.break_off(reason.clone(), false);
@@ -182,7 +182,7 @@ impl PeerStream {
         match body {
             Some(Body::Hello(pb::Hello { version, task_manager_id })) => {
                 if version != PROTOCOL_VERSION {
-                    let message = format!("exchange protocol version {version} is not spoken here");
+                    let message = format!("exchange protocol version {version} is not supported");
                     return Err(Error::new(Code::Unsupported, message)
                         .with_hint("Run the same version of weir-taskmanager everywhere."));
                 }
@@ -199,7 +199,7 @@ impl PeerStream {
             Some(Body::Broken(pb::Broken { reason })) => {
                 if let Some(channel) = self.channels.remove(&channel) {
                     // Whatever it was, here it is but a consequence: the sending subtask reports it itself.
-                    let error = Error::unavailable(format!("TaskManager {} broke off an exchange", self.peer));
+                    let error = Error::unavailable(format!("TaskManager {} aborted an exchange", self.peer));
                     let reason = match reason.map(Error::from) {
                         Some(reason) => error.with_detail(reason.to_string()),
                         None => error,
@@ -216,7 +216,9 @@ impl PeerStream {
         let id = open.channel.ok_or_else(|| Error::invalid("a channel has no name"))?;
         let id = ChannelId::try_from(id)?;
         if self.channels.contains_key(&number) || self.channels.len() >= CHANNELS_MAX {
-            return Err(Error::invalid(format!("channel number {number} is taken, or there are too many")));
+            return Err(Error::invalid(format!(
+                "channel number {number} is already in use, or there are too many channels"
+            )));
         }
         let lane = Arc::new(Lane {
             credits: AtomicI64::new(0),
@@ -257,7 +259,7 @@ impl PeerStream {
             let Some(element) = element else { return Ok(false) };
             let is_end = element.is_end();
             let queued = channel.queue.try_send(element);
-            queued.map_err(|_| Error::invalid("a TaskManager sent more than its credits")).map(|()| is_end)
+            queued.map_err(|_| Error::invalid("a TaskManager sent more than its credits allow")).map(|()| is_end)
         });
         match pushed {
             Ok(false) => {}
@@ -298,7 +300,7 @@ impl ChannelTask {
         };
         *self.lane.account() = None;
         let Err(error) = moved else { return };
-        tracing::debug!(channel = %self.id, peer = self.peer, %error, "channel broke off");
+        tracing::debug!(channel = %self.id, peer = self.peer, %error, "channel interrupted");
         target.sender.fail(error.clone());
         if self.lane.broken.get().is_none_or(|broken| broken.tell_peer) {
             self.refuse(error).await;
@@ -310,7 +312,12 @@ impl ChannelTask {
         let claim = self.registry.claim(&self.id)?;
         let target = match tokio::time::timeout(self.deploy_timeout, claim).await {
             Ok(Ok(met)) => met?,
-            Ok(Err(_)) => return Err(Error::unavailable(format!("channel {} was given up here", self.id))),
+            Ok(Err(_)) => {
+                return Err(Error::unavailable(format!(
+                    "channel {} was abandoned by the receiving TaskManager",
+                    self.id
+                )));
+            }
             Err(_) => {
                 self.registry.give_up(&self.id);
                 return Err(Error::new(Code::Timeout, format!("no subtask was deployed here for channel {}", self.id)));
@@ -318,7 +325,7 @@ impl ChannelTask {
         };
         let expected = schema::describe(&target.channel.schema);
         if self.schema != expected {
-            let error = Error::internal(format!("both ends of channel {} disagree about its columns", self.id))
+            let error = Error::internal(format!("the two ends of channel {} disagree about its columns", self.id))
                 .with_detail(format!("the sender has {}, the receiver {expected}", self.schema));
             target.sender.fail(error.clone());
             return Err(error);

@@ -66,7 +66,8 @@ pub(crate) fn decode(message: &Buffer, schema: &SchemaRef) -> Result<RecordBatch
     if marker != [0xff; 4] {
         return Err(malformed("it does not start with the continuation marker"));
     }
-    let (metadata, body) = rest.split_at_checked(metadata_bytes).ok_or_else(|| malformed("its metadata is cut off"))?;
+    let (metadata, body) =
+        rest.split_at_checked(metadata_bytes).ok_or_else(|| malformed("its metadata is truncated"))?;
     let header = arrow_ipc::root_as_message(metadata)
         .map_err(|error| malformed("its metadata is not a message").with_detail(error.to_string()))?;
     let version = header.version();
@@ -126,7 +127,7 @@ impl<'a> Walk<'a> {
         let node = self.nodes.next().ok_or_else(|| malformed("it has fewer columns than its schema"))?;
         let (length, nulls) = (node.length(), node.null_count());
         if !(0..=i64::from(i32::MAX)).contains(&length) || !(0..=length).contains(&nulls) {
-            return Err(malformed("an array has an impossible length"));
+            return Err(malformed("an array has an invalid length"));
         }
         if *data_type == DataType::Null {
             return Ok(());
@@ -140,7 +141,7 @@ impl<'a> Walk<'a> {
             DataType::LargeUtf8 | DataType::LargeBinary => self.buffer(8).and_then(|_| self.buffer(1)).map(drop),
             DataType::Utf8View | DataType::BinaryView => {
                 let count = self.variadic_counts.next().and_then(|count| u64::try_from(count).ok());
-                let count = count.ok_or_else(|| malformed("a view array has no count of its buffers"))?;
+                let count = count.ok_or_else(|| malformed("a view array has no buffer count"))?;
                 self.buffer(16)?;
                 // Ends at the last buffer at the latest, whatever the count claims.
                 (0..count).try_for_each(|_| self.buffer(1).map(drop))
@@ -170,7 +171,7 @@ impl<'a> Walk<'a> {
             {
                 Ok(length)
             }
-            _ => Err(malformed("a buffer lies outside of its body or is cut off")),
+            _ => Err(malformed("a buffer is out of bounds or truncated")),
         }
     }
 }

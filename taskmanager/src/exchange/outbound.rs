@@ -119,7 +119,8 @@ impl Connection {
             return Err(error.clone());
         }
         let (number, lane) = (lanes.next, Arc::new(Lane::default()));
-        lanes.next = number.checked_add(1).ok_or_else(|| Error::unavailable("the exchange has used up its numbers"))?;
+        lanes.next =
+            number.checked_add(1).ok_or_else(|| Error::unavailable("the exchange has run out of channel numbers"))?;
         lanes.open.insert(number, lane.clone());
         Ok((number, lane))
     }
@@ -148,7 +149,7 @@ impl Connection {
                 let Peer { task_manager, address } = &self.peer;
                 let mut error = Error::from(error);
                 error.message =
-                    format!("TaskManager {task_manager} at {address} broke off an exchange: {}", error.message);
+                    format!("TaskManager {task_manager} at {address} aborted an exchange: {}", error.message);
                 if matches!(error.code, Code::Cancelled | Code::ResourceExhausted) {
                     // Here it is but a consequence: nobody cancelled this end, and whose memory is full reports that itself.
                     error.code = Code::Unavailable;
@@ -197,7 +198,7 @@ async fn drive(
     };
     if let Some(connection) = connection.upgrade() {
         let Peer { task_manager, address } = &connection.peer;
-        tracing::info!(peer = %task_manager, address, %error, "exchange broke off");
+        tracing::info!(peer = %task_manager, address, %error, "exchange interrupted");
         connection.break_off(error);
     }
 }
@@ -224,7 +225,7 @@ async fn hand_out(connection: &Weak<Connection>, credits: &mut Streaming<pb::Cre
 async fn see_off(mut credits: Streaming<pb::CreditFrame>) {
     let answered = async { while let Ok(Some(_)) = credits.message().await {} };
     if tokio::time::timeout(ENDING_TIMEOUT, answered).await.is_err() {
-        tracing::warn!("a peer did not end an exchange that was over");
+        tracing::warn!("a peer did not close a finished exchange");
     }
 }
 
@@ -299,7 +300,7 @@ async fn send_channel(
         () = cancelled.cancelled() => Err(Error::new(Code::Cancelled, "the sending subtask was cancelled")),
     };
     if let Err(error) = sent {
-        tracing::debug!(channel = %channel.id, peer = %connection.peer.task_manager, %error, "channel broke off");
+        tracing::debug!(channel = %channel.id, peer = %connection.peer.task_manager, %error, "channel interrupted");
         receiver.fail(error.clone());
         let reason = Some((&error).into());
         // Not if the stream is gone, which breaks the channel over there as well.

@@ -105,7 +105,7 @@ impl Registry {
         let (opener, met) = oneshot::channel();
         match meetings.entry(id.clone()) {
             Entry::Vacant(_) if *waiting >= WAITING_MAX => {
-                return Err(Error::new(Code::ResourceExhausted, "too many channels wait for their deployment"));
+                return Err(Error::new(Code::ResourceExhausted, "too many channels are waiting for deployment"));
             }
             Entry::Vacant(vacant) => {
                 *waiting += 1;
@@ -116,7 +116,7 @@ impl Registry {
                 Meeting::Offered(target) => drop(opener.send(Ok(target))),
                 meeting @ (Meeting::Awaited(_) | Meeting::Met) => {
                     occupied.insert(meeting);
-                    return Err(Error::new(Code::AlreadyExists, format!("channel {id} is open already")));
+                    return Err(Error::new(Code::AlreadyExists, format!("channel {id} is already open")));
                 }
             },
         }

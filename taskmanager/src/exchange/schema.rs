@@ -19,7 +19,7 @@ pub(crate) fn check(schema: &Schema) -> Result<()> {
     match schema.fields().iter().find(|field| !is_carried(field.data_type())) {
         None => Ok(()),
         Some(field) => {
-            let message = format!("column {:?} cannot travel between TaskManagers", field.name());
+            let message = format!("column {:?} cannot be sent between TaskManagers", field.name());
             Err(Error::new(Code::Unsupported, message).with_detail(format!("its type is {}", field.data_type())))
         }
     }
@@ -90,6 +90,6 @@ mod tests {
         let nested = DataType::Struct(Fields::from(vec![Field::new("d", dictionary, true)]));
         let error = check(&Schema::new(vec![Field::new("row", nested, true)])).unwrap_err();
         assert_eq!(error.code, Code::Unsupported);
-        assert_eq!(error.message, "column \"row\" cannot travel between TaskManagers");
+        assert_eq!(error.message, "column \"row\" cannot be sent between TaskManagers");
     }
 }

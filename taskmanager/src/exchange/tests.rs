@@ -257,7 +257,7 @@ async fn an_end_that_goes_away_breaks_the_other_with_its_reason() {
         tokio::task::yield_now().await;
     };
     assert_eq!(error.code, Code::Unavailable);
-    let message = "broke off an exchange: the receiving subtask was cancelled";
+    let message = "aborted an exchange: the receiving subtask was cancelled";
     assert_eq!(error.message, format!("TaskManager b at {} {message}", b.peer.address));
 }
 
@@ -281,7 +281,7 @@ async fn a_lower_attempt_is_fenced_whether_it_comes_early_or_late() {
     let late = refusal(&a, &b, attempt_channel(1, 1)).await;
     for error in [early, late] {
         assert_eq!(error.code, Code::Fenced, "{error}");
-        assert!(error.message.ends_with("broke off an exchange: attempt 1 of job job is over"), "{error}");
+        assert!(error.message.ends_with("aborted an exchange: attempt 1 of job job has been superseded"), "{error}");
     }
 }
 
@@ -403,7 +403,7 @@ async fn a_peer_that_ignores_its_credits_loses_the_channel() {
     assert!((2..8).contains(&received), "{received}");
     assert_eq!(
         (error.code, error.message.as_str()),
-        (Code::InvalidArgument, "a TaskManager sent more than its credits")
+        (Code::InvalidArgument, "a TaskManager sent more than its credits allow")
     );
     let refused = loop {
         match impostor.credits.message().await.unwrap().unwrap().body.unwrap() {

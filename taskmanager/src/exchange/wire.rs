@@ -115,7 +115,7 @@ fn encode_batch(
     if bytes > ELEMENT_BYTES_MAX {
         let message = format!("a row of {bytes} bytes cannot be sent to another TaskManager");
         return Err(Error::new(Code::Unsupported, message)
-            .with_hint(format!("Rows that cross TaskManagers hold at most {ELEMENT_BYTES_MAX} bytes.")));
+            .with_hint(format!("Rows sent between TaskManagers are limited to {ELEMENT_BYTES_MAX} bytes.")));
     }
     let kind = match passed {
         Watermark::MIN => pb::element::Kind::Batch(pb::Batch { op_bytes }),
@@ -178,7 +178,7 @@ impl Incoming {
                 let batch = decode_batch(&self.data, op_bytes, schema)?;
                 Ok(Element::rows(batch, Watermark(passed_ms)))
             }
-            _ if !self.data.is_empty() => Err(malformed("only a batch has data")),
+            _ if !self.data.is_empty() => Err(malformed("an element other than a batch has data")),
             Kind::WatermarkMs(ms) => Ok(Element::Watermark(Watermark(ms))),
             Kind::Idle(pb::Nothing {}) => Ok(Element::Idle),
             Kind::Barrier(barrier) => Ok(Element::Barrier(barrier.try_into()?)),
@@ -200,7 +200,7 @@ fn decode_batch(data: &Buffer, op_bytes: u64, schema: &SchemaRef) -> Result<Batc
     let ops = data.slice(body);
     let last = RowOp::Delete as u8;
     if ops.len() != rows.num_rows() || ops.as_slice().iter().any(|op| *op > last) {
-        return Err(malformed("its ops do not fit its rows"));
+        return Err(malformed("its ops do not match its rows"));
     }
     Ok(Batch { rows, ops: Some(ScalarBuffer::from(ops)) })
 }

@@ -175,9 +175,9 @@ impl Host {
             tokio::select! {
                 _ = gone => {}
                 () = overdue => {
-                    tracing::warn!(slot, "a cancelled subtask still computes: its slot goes on with another thread");
+                    tracing::warn!(slot, "a cancelled subtask is still running: its slot continues on a new thread");
                     if let Err(error) = slots.leave(&thread) {
-                        tracing::error!(slot, %error, "a slot waits for what a cancelled subtask computes");
+                        tracing::error!(slot, %error, "a slot is blocked by a cancelled subtask that is still running");
                     }
                     report(&taken, Ok(Outcome::Cancelled), &left).await;
                 }
@@ -270,7 +270,7 @@ fn panicked(error: tokio::task::JoinError) -> Error {
         },
         Err(error) => error.to_string(),
     };
-    Error::internal("a subtask panicked").with_detail(detail).with_hint("The TaskManager's log says where.")
+    Error::internal("a subtask panicked").with_detail(detail).with_hint("See the TaskManager's log for the location.")
 }
 
 /// Makes both ends of every channel meet.

@@ -64,7 +64,7 @@ impl Slots {
     pub(crate) fn start(&self, slot: u32, start: Start) -> Result<Thread> {
         let thread = self.thread(slot)?;
         thread.try_send(start).map_err(|_| {
-            Error::new(Code::ResourceExhausted, format!("slot {slot} does not keep up with starting subtasks"))
+            Error::new(Code::ResourceExhausted, format!("slot {slot} has too many subtasks waiting to start"))
         })?;
         Ok(Thread { slot, starts: thread.downgrade() })
     }

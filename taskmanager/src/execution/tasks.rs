@@ -137,8 +137,8 @@ impl Tasks {
     /// Refuses a JobManager whose term is over.
     pub(crate) fn enter_term(&mut self, term: Term) -> Result<()> {
         if term < self.term {
-            return Err(Error::fenced(format!("the JobManager's term {term} is over"))
-                .with_detail(format!("a JobManager of term {} has given commands since", self.term)));
+            return Err(Error::fenced(format!("the JobManager's term {term} has been superseded"))
+                .with_detail(format!("a JobManager of term {} has since sent commands", self.term)));
         }
         self.term = term;
         Ok(())
@@ -250,7 +250,7 @@ impl Tasks {
         // What should have run on and did not breaks the attempt: it cannot be started alone.
         let here = self.placed_here(&deployment).filter(|id| retained.contains(&(id.chain, id.index)));
         let gone = here.filter(|id| !subtasks.contains_key(id)).map(|id| {
-            let error = Error::unavailable(format!("subtask {id} has ended before the attempt could take it over"));
+            let error = Error::unavailable(format!("subtask {id} ended before the attempt could take it over"));
             status(&id, &SubtaskState::Failed(error))
         });
         let mut messages: Vec<_> = gone.collect();
@@ -281,7 +281,7 @@ impl Tasks {
         if let Err(error) = self.fences.check(&job, attempt) {
             return tracing::warn!(%job, %attempt, %error, "command refused");
         }
-        tracing::info!(%job, %attempt, subtasks = subtasks.len(), "all other subtasks of the job end");
+        tracing::info!(%job, %attempt, subtasks = subtasks.len(), "stopping all subtasks of the job except the retained ones");
         let before = self.attempts.get_mut(&job).map(|running| {
             let before = running.attempt;
             running.retain(attempt, &subtasks);
@@ -381,7 +381,7 @@ impl Tasks {
     /// Gives each source subtask its share of the splits that have come.
     fn add_splits(&mut self, AddSplits { job, attempt, splits, are_held, .. }: AddSplits) {
         let Some(running) = self.attempts.get_mut(&job).filter(|running| running.attempt == attempt) else {
-            return tracing::debug!(%job, %attempt, "splits for an attempt that does not run here");
+            return tracing::debug!(%job, %attempt, "received splits for an attempt that is not running here");
         };
         for (id, task) in &mut running.subtasks {
             let own = splits.iter().filter(|split| Some(&split.uid) == task.source.as_ref() && split.index == id.index);
@@ -391,7 +391,7 @@ impl Tasks {
                 inbox.try_send(Control::AddSplits { splits: own, are_held })
             {
                 // Nobody else reads them: the next attempt does.
-                tracing::error!(subtask = %id, "subtask does not take new splits, and is ended");
+                tracing::error!(subtask = %id, "cancelling a subtask that cannot accept new splits: its control queue is full");
                 task.cancel();
             }
         }
@@ -403,7 +403,7 @@ impl Tasks {
             return Ok(());
         }
         self.fences.check(job, attempt)?;
-        Err(Error::new(Code::FailedPrecondition, format!("attempt {attempt} of job {job} does not run here"))
+        Err(Error::new(Code::FailedPrecondition, format!("attempt {attempt} of job {job} is not running here"))
             .with_detail("it has not started yet, or it has ended"))
     }
 
@@ -453,8 +453,9 @@ impl Tasks {
             match told {
                 Some(Ok(())) => {}
                 Some(Err(mpsc::error::TrySendError::Full(_))) => {
-                    let error = Error::new(Code::ResourceExhausted, format!("subtask {id} does not take its messages"));
-                    tracing::warn!(subtask = %id, ?control, "subtask does not take its messages");
+                    let error =
+                        Error::new(Code::ResourceExhausted, format!("the control queue of subtask {id} is full"));
+                    tracing::warn!(subtask = %id, ?control, "subtask's control queue is full");
                     deaf.push((id.clone(), error));
                 }
                 Some(Err(mpsc::error::TrySendError::Closed(_))) | None => {

@@ -18,7 +18,7 @@ pub(super) async fn label(global: &Global, snapshot: Named, changes: Vec<String>
             }
             (None, Some(key)) => request.remove_labels.push(key.to_owned()),
             (None, None) => {
-                return Err(Error::invalid(format!("{change:?} changes no label"))
+                return Err(Error::invalid(format!("{change:?} is not a valid label change"))
                     .with_hint("Write KEY=VALUE to set a label, KEY- to remove it."));
             }
         }

@@ -54,7 +54,7 @@ fn as_text(explanation: &pb::SnapshotExplanation) -> String {
     for node in &explanation.nodes {
         if let Some(failure) = node.failure.clone() {
             let failure = Error::from(failure);
-            text += &format!("! {} did not answer, what it said is missing: {failure}\n", node.name);
+            text += &format!("! {} did not respond, so its events are missing: {failure}\n", node.name);
         }
         if node.ahead_us != 0 {
             let (us, way) = (node.ahead_us.unsigned_abs(), if node.ahead_us > 0 { "ahead" } else { "behind" });
@@ -117,7 +117,7 @@ mod tests {
             as_text(&explanation),
             "checkpoint chk-a-1 failed after 7 ms: TIMEOUT: late\n\
              - look here\n\
-             ! tm-1 did not answer, what it said is missing: UNAVAILABLE: nobody answers at 127.0.0.1:1\n\
+             ! tm-1 did not respond, so its events are missing: UNAVAILABLE: nobody answers at 127.0.0.1:1\n\
              ! the clock of tm-2 is 1.500 ms behind; its times are corrected\n\
              \n\
              STEP       AT                           AFTER\n\

@@ -97,7 +97,7 @@ pub(super) async fn show(global: &Global, snapshot: Named, query: bool) -> Resul
     if query {
         let script = snapshot
             .query
-            .ok_or_else(|| Error::not_found(format!("the script of job {} is not known any more", snapshot.job)))?;
+            .ok_or_else(|| Error::not_found(format!("the script of job {} is no longer available", snapshot.job)))?;
         return output::print(&format!("{}\n", script.trim_end()));
     }
     if global.json {

@@ -133,15 +133,15 @@ pub(super) async fn watching<T>(
     tokio::select! {
         biased;
         taken = taken => taken,
-        () = watch => Err(Error::internal("the wait for a snapshot ended by itself")),
+        () = watch => Err(Error::internal("the wait for a snapshot ended unexpectedly")),
     }
 }
 
 /// How far a request for a snapshot is, in words.
 fn standing(progress: &pb::SnapshotProgress) -> String {
     match &progress.snapshot {
-        None if progress.job_starts => "waits for its job to run".to_owned(),
-        None => format!("waits for {} other snapshots of its job", progress.ahead),
+        None if progress.job_starts => "waiting for its job to run".to_owned(),
+        None => format!("waiting for {} other snapshots of its job", progress.ahead),
         Some(snapshot) if snapshot.queue_position > 0 => {
             format!("{} is number {} in the queue", snapshot.id, snapshot.queue_position)
         }
@@ -169,7 +169,7 @@ pub(crate) async fn cancel(global: &Global, snapshot: Named) -> Result<()> {
     }
     // An import that is still being looked at has no id yet.
     let name = if snapshot.id.is_empty() { &snapshot.directory } else { &snapshot.id };
-    output::print(&format!("{} {name} is being given up\n", view::kind(&snapshot)))
+    output::print(&format!("{} {name} is being cancelled\n", view::kind(&snapshot)))
 }
 
 fn print_taken(global: &Global, snapshot: &pb::Snapshot) -> Result<()> {
@@ -182,7 +182,7 @@ fn print_taken(global: &Global, snapshot: &pb::Snapshot) -> Result<()> {
     for evicted in &snapshot.evicted {
         let name = if evicted.name.is_empty() { String::new() } else { format!(" ({})", evicted.name) };
         let size = output::bytes(evicted.bytes);
-        output::print(&format!("savepoint {}{name} deleted to make room, {size}\n", evicted.id))?;
+        output::print(&format!("savepoint {}{name} deleted to free quota, {size}\n", evicted.id))?;
     }
     let size = output::bytes(snapshot.bytes);
     let took = crate::time::span(snapshot.triggered_at_ms, snapshot.ended_at_ms);

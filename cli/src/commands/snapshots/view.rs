@@ -148,7 +148,7 @@ pub(crate) fn snapshot_text(snapshot: &pb::Snapshot) -> String {
     if snapshot.verified_at_ms > 0 {
         let at = time::moment(snapshot.verified_at_ms);
         text += &match &snapshot.damage {
-            None => format!("Verified {at}: whole\n"),
+            None => format!("Verified {at}: intact\n"),
             Some(damage) => {
                 let by = if snapshot.verified_by == "restore" { ", when a job was to be restored from it" } else { "" };
                 let more = match snapshot.findings {
@@ -160,7 +160,7 @@ pub(crate) fn snapshot_text(snapshot: &pb::Snapshot) -> String {
         };
     }
     for evicted in &snapshot.evicted {
-        text += &format!("Savepoint {} was deleted to make room, {}\n", evicted.id, bytes(evicted.bytes));
+        text += &format!("Savepoint {} was deleted to free quota, {}\n", evicted.id, bytes(evicted.bytes));
     }
     if let Some(origin) = &snapshot.origin {
         text += &format!(
@@ -182,7 +182,7 @@ pub(crate) fn snapshot_text(snapshot: &pb::Snapshot) -> String {
     }
     if snapshot.failures > 1 {
         text += &format!(
-            "Stands for {} failures in a row, the first at {}\n",
+            "Represents {} consecutive failures, the first at {}\n",
             snapshot.failures,
             time::moment(snapshot.first_failed_at_ms)
         );

@@ -96,8 +96,8 @@ fn half_done(error: Error) -> Error {
     if !error.code.is_retryable() {
         return error;
     }
-    let hint =
-        "Some records may have been appended. With --producer NAME, a command that is repeated appends each line once.";
+    let hint = "Some records may have been appended. With --producer NAME, a repeated command appends each line \
+         exactly once.";
     Error { code: Code::Io, ..error }.with_hint(hint)
 }
 
@@ -150,7 +150,7 @@ impl<'a> LineCheck<'a> {
     /// `MALFORMED_RECORD`.
     pub(super) fn record(&mut self, mut line: Vec<u8>, number: u64) -> Result<Option<Record>> {
         if line.len() >= MAX_BLOCK_BYTES {
-            return self.leave_out(malformed(number, "it is longer than any record may be"));
+            return self.leave_out(malformed(number, "it exceeds the maximum record size"));
         }
         if self.args.raw {
             return Ok(Some(Record { key: None, line }));
@@ -179,7 +179,7 @@ impl<'a> LineCheck<'a> {
     pub(super) fn summary(&self) -> String {
         match self.malformed {
             0 => String::new(),
-            malformed => format!("; {} malformed lines left out", count(malformed)),
+            malformed => format!("; {} malformed lines skipped", count(malformed)),
         }
     }
 }
@@ -188,8 +188,8 @@ fn malformed(number: u64, why: &str) -> Error {
     Error::new(Code::MalformedRecord, format!("line {number} is not a JSON object that can be appended"))
         .with_detail(why.to_owned())
         .with_hint(
-            "Lines before it may have been appended already; --skip-malformed leaves such lines out, --raw takes lines \
-             as they are.",
+            "Earlier lines may already have been appended; --skip-malformed skips such lines, and --raw appends \
+             lines without parsing them.",
         )
 }
 
@@ -241,6 +241,6 @@ mod tests {
         for line in ["{", "{}", "7", "\u{1}"] {
             assert_eq!(check.record(line.into(), 2).unwrap().is_some(), line == "{}", "{line}");
         }
-        assert_eq!((check.malformed, &*check.summary()), (3, "; 3 malformed lines left out"));
+        assert_eq!((check.malformed, &*check.summary()), (3, "; 3 malformed lines skipped"));
     }
 }

@@ -42,8 +42,8 @@ impl Followed {
     /// # Errors
     /// `IO` if nobody can look at the name.
     pub(super) fn start(path: &Path, file: File) -> Result<Self> {
-        let name = Name::of(path, &file)
-            .map_err(|error| Error::io(format!("could not look at {}", path.display()), &error))?;
+        let name =
+            Name::of(path, &file).map_err(|error| Error::io(format!("could not stat {}", path.display()), &error))?;
         let (sender, later) = mpsc::channel(FILES_AHEAD);
         in_background("names", move || name.watch(&sender))?;
         Ok(Self::new(file, later))
@@ -74,7 +74,7 @@ impl Followed {
         if length < self.file.stream_position()? {
             // Whoever has copied it away lets others go on writing to it: the rest of a begun line comes first.
             self.rewind()?;
-            return Ok(Some("was cut short"));
+            return Ok(Some("was truncated"));
         }
         self.successor = match self.successor.take() {
             None => self.later.try_recv().ok().map(|file| Successor { file, length, looks: 0 }),
@@ -82,7 +82,7 @@ impl Followed {
             Some(next) if next.looks < LAST_LOOKS => Some(Successor { looks: next.looks + 1, ..next }),
             Some(next) => {
                 self.file = Arc::new(next.file);
-                return Ok(Some("is another file now"));
+                return Ok(Some("was replaced"));
             }
         };
         Ok(None)
@@ -134,7 +134,7 @@ impl Name {
         };
         let why = Some(error.kind());
         if why != self.refused && why != Some(io::ErrorKind::NotFound) {
-            report::say(&format!("could not look at {}: {error}; trying again\n", self.path.display()));
+            report::say(&format!("could not stat {}: {error}; trying again\n", self.path.display()));
         }
         self.refused = why;
         None

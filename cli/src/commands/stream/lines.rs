@@ -109,7 +109,7 @@ impl Lines {
     fn follow(path: &Path) -> Result<Self> {
         if path == Path::new(STANDARD_INPUT) {
             return Err(Error::invalid("standard input cannot be followed")
-                .with_hint("Without --follow, its lines are appended as they come, until it ends."));
+                .with_hint("Without --follow, lines are appended as they arrive, until the input ends."));
         }
         if is_compressed(path) {
             return Err(Error::invalid("a compressed file cannot be followed"));
@@ -184,7 +184,7 @@ impl Lines {
     fn begins_anew(&mut self) -> Result<bool> {
         let Some(followed) = &mut self.followed else { return Ok(false) };
         let Some(what) = followed.turn().map_err(|error| unreadable(&self.name, &error))? else { return Ok(false) };
-        report::say(&format!("{} {what}; going on at its beginning\n", self.name));
+        report::say(&format!("{} {what}; reading it from the beginning\n", self.name));
         self.begin();
         Ok(true)
     }

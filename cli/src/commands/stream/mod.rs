@@ -128,7 +128,7 @@ fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
     let StreamOptions { format, durability, retention, .. } = &info.options;
     let mut text = format!("{}: {format} records, durability {durability}", info.name);
     if let Some(size) = retention.max_bytes {
-        text += &format!(", at most {} a partition", bytes(size));
+        text += &format!(", at most {} per partition", bytes(size));
     }
     if let Some(age) = retention.max_age_ms {
         text += &format!(", kept for {}", weir_service::units::TimeSpan(Duration::from_millis(age)));
@@ -140,8 +140,8 @@ fn print_stream(global: &Global, info: &StreamInfo) -> Result<()> {
 async fn unpin(global: &Global, store: &StoreClient, stream: &StreamName, holders: &[String]) -> Result<()> {
     let pins = store.pins(stream).await?;
     if let Some(unknown) = holders.iter().find(|holder| !pins.iter().any(|pin| pin.holder.as_str() == **holder)) {
-        return Err(Error::not_found(format!("stream {stream} is not held by {unknown}"))
-            .with_hint(format!("`weir stream pins {stream}` shows who does.")));
+        return Err(Error::not_found(format!("stream {stream} is not pinned by {unknown}"))
+            .with_hint(format!("`weir stream pins {stream}` lists its pins.")));
     }
     for pin in pins.iter().filter(|pin| holders.iter().any(|holder| pin.holder.as_str() == holder)) {
         store.unpin(stream, &pin.holder).await?;
@@ -149,7 +149,7 @@ async fn unpin(global: &Global, store: &StoreClient, stream: &StreamName, holder
     if global.json {
         output::print_json(&json!({"stream": stream, "unpinned": holders}))
     } else {
-        output::print(&format!("stream {stream} is no longer held by {}\n", holders.join(", ")))
+        output::print(&format!("stream {stream} is no longer pinned by {}\n", holders.join(", ")))
     }
 }
 
@@ -184,7 +184,7 @@ async fn truncate(global: &Global, store: &StoreClient, stream: &str, before: &[
             .split_once('=')
             .and_then(|(partition, offset)| Some((PartitionId(partition.parse().ok()?), Offset(offset.parse().ok()?))));
         let Some((partition, offset)) = parsed else {
-            return Err(Error::invalid(format!("{place:?} is not a place in a partition"))
+            return Err(Error::invalid(format!("{place:?} is not a valid partition offset"))
                 .with_hint("Write PARTITION=OFFSET, for example --before 0=1000."));
         };
         cut.0.insert(partition, offset);

@@ -32,7 +32,7 @@ pub(crate) async fn read(global: &Global, store: &StoreClient, args: ReadArgs) -
     let partitions: Vec<&PartitionInfo> = info.partitions.iter().filter(|partition| wanted(partition)).collect();
     if partitions.is_empty() {
         return Err(Error::not_found(format!("stream {stream} has no such partition"))
-            .with_detail(format!("it has {}, from 0", info.partitions.len())));
+            .with_detail(format!("it has {}, numbered from 0", info.partitions.len())));
     }
     let from = StreamCut(
         partitions.iter().map(|partition| (partition.partition, partition.head.max(Offset(args.from)))).collect(),
@@ -131,7 +131,8 @@ fn rows(block: &ReadBlock, schema: &SchemaRef, take: usize, as_json: bool, verbo
     // The writer would put its complaint in the value's place.
     batch.columns().iter().try_for_each(|column| weir_functions::calendar::check(column.as_ref())).map_err(
         |error| {
-            Error::new(Code::MalformedRecord, "a row has a value that no calendar shows").with_detail(error.to_string())
+            Error::new(Code::MalformedRecord, "a row has a date or time value that is out of range")
+                .with_detail(error.to_string())
         },
     )?;
     // Left out, a null would be lost where it says something: an entry of a map.

@@ -53,7 +53,7 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
         return output::print_json(&appended);
     }
     output::print(&format!(
-        "{} records appended to {stream}, after {} that were there{}\n",
+        "{} records appended to {stream}, after {} appended earlier{}\n",
         count(appended),
         count(before),
         feed.check.summary()
@@ -148,7 +148,7 @@ impl Target<'_> {
     async fn reopen(&self, error: Error, backoff: &mut Backoff) -> Result<ResumableProducer> {
         if error.code == Code::NotFound && self.args.create.is_some() {
             // The stream went with its store, which was replaced.
-            report::say(&format!("{error}; making it again\n"));
+            report::say(&format!("{error}; creating it again\n"));
         } else {
             wait_after(error, backoff).await?;
         }
@@ -161,14 +161,15 @@ impl Target<'_> {
         let begin = lines.resume(appended)?;
         if begin != appended {
             let (name, stream, lines) = (&self.name, &self.stream, appended.lines);
-            let what =
-                format!("{name} has appended {lines} lines to {stream} already, but now there are others, or fewer");
+            let what = format!(
+                "{name} has already appended {lines} lines to {stream}, but the input now has different or \
+                     fewer lines"
+            );
             if !self.args.follow {
-                return Err(Error::new(Code::FailedPrecondition, what).with_hint(
-                    "Lines may be added to what a producer appends; for another file, name another --producer.",
-                ));
+                return Err(Error::new(Code::FailedPrecondition, what)
+                    .with_hint("A producer's input may only grow; use a different --producer for a different file."));
             }
-            report::say(&format!("{what}; going on with line {}\n", begin.lines + 1));
+            report::say(&format!("{what}; continuing at line {}\n", begin.lines + 1));
         }
         let mut feed = Feed::new(self.args, lines.read_ahead()?, appended);
         feed.after = (begin != appended).then_some(Ok(begin));

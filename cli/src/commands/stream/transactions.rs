@@ -41,9 +41,11 @@ fn check(known: &[TransactionInfo], id: &TransactionId, force: bool) -> Result<(
             .with_hint("`weir stream transactions list` shows all of them."));
     };
     if info.state == TransactionState::Prepared && !force {
-        let what = format!("transaction {id} is prepared, and somebody may be about to commit it");
-        return Err(Error::new(Code::FailedPrecondition, what)
-            .with_hint("A job commits or aborts its own. If it is gone for good, abort with --force."));
+        let what = format!("transaction {id} is prepared and may be about to be committed");
+        return Err(Error::new(Code::FailedPrecondition, what).with_hint(
+            "A job commits or aborts its own transactions. If the job is permanently gone, abort with \
+                 --force.",
+        ));
     }
     Ok(())
 }

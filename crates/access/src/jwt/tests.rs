@@ -42,7 +42,11 @@ fn what_openssl_has_signed_counts_with_each_algorithm_and_not_with_other_claims(
         assert_eq!(said(&issuer, &parts.join(".")), "ada", "{algorithm}");
         let other = URL_SAFE_NO_PAD.encode(claims(&json!({ "sub": "eve" })).to_string());
         parts[1] = &other;
-        assert_eq!(said(&issuer, &parts.join(".")), "the token is signed with no key of the issuer", "{algorithm}");
+        assert_eq!(
+            said(&issuer, &parts.join(".")),
+            "the token is not signed with any of the issuer's keys",
+            "{algorithm}"
+        );
     }
 }
 
@@ -55,13 +59,13 @@ fn claims_must_be_for_here_and_now() {
         (json!({ "exp": 971, "nbf": 1030 }), "ada"),
         (json!({ "exp": 970 }), "the token has expired"),
         (json!({ "exp": -1 }), "the token has expired"),
-        (json!({ "exp": "2000" }), "the token does not say when it expires"),
-        (json!({ "nbf": 1031 }), "the token is not good yet"),
-        (json!({ "nbf": "0" }), "the token is not good yet"),
-        (json!({ "iss": "https://issuer.invalid/" }), "the token is of another issuer"),
+        (json!({ "exp": "2000" }), "the token has no expiration time (exp)"),
+        (json!({ "nbf": 1031 }), "the token is not valid yet (nbf)"),
+        (json!({ "nbf": "0" }), "the token is not valid yet (nbf)"),
+        (json!({ "iss": "https://issuer.invalid/" }), "the token is from another issuer"),
         (json!({ "aud": "weird" }), "the token is for another audience"),
         (json!({ "aud": null }), "the token is for another audience"),
-        (json!({ "sub": "../ada" }), "the claim sub of the token is no name of a user"),
+        (json!({ "sub": "../ada" }), "the claim sub of the token is not a valid user name"),
     ] {
         assert_eq!(said(&issuer, &signer.sign(&claims(&changed))), answer, "{changed}");
     }
@@ -83,10 +87,10 @@ fn no_token_chooses_how_it_is_checked() {
         stranger.sign(&claims),
         stranger.sign_under(&own_key, &claims),
     ] {
-        assert_eq!(said(&issuer, &token), "the token is signed with no key of the issuer");
+        assert_eq!(said(&issuer, &token), "the token is not signed with any of the issuer's keys");
     }
     for token in ["..", "a.b.c", &signer.sign_under(&json!({ "alg": "ES256", "crit": ["b64"] }), &claims)] {
-        assert_eq!(said(&issuer, token), "the token is no JSON Web Token");
+        assert_eq!(said(&issuer, token), "the token is not a JSON Web Token");
     }
     assert!(keys(br#"{"keys": [{"kty": "oct", "k": "c2VjcmV0"}]}"#).is_err());
 }

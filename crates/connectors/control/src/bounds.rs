@@ -50,7 +50,7 @@ mod tests {
         assert_eq!(paths(&table).collect::<Vec<_>>(), ["/a", "/b", "/c"].map(Path::new));
         check(&table).unwrap();
         Bounds::new(["/a", "/b"].map(PathBuf::from)).impose(&mut table);
-        assert_eq!(check(&table).unwrap_err().message, "/c lies outside the roots");
+        assert_eq!(check(&table).unwrap_err().message, "/c is outside the allowed root directories");
     }
 
     #[test]

@@ -437,7 +437,7 @@ fn replaced_destination_warning(sink: &CommittedSink) -> String {
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|error| Err(Error::internal("file work was broken off").with_detail(error.to_string())))
+        .unwrap_or_else(|error| Err(Error::internal("a file operation was interrupted").with_detail(error.to_string())))
 }
 
 #[cfg(test)]

@@ -48,8 +48,9 @@ fn named(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
 
 fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
     let missing = |what: String| {
-        Error::new(Code::FailedPrecondition, format!("the secret of option '{key}' is not there: {what}")).with_hint(
-            "JobManagers and TaskManagers alike must have it: a variable before they start, a file in the same place.",
+        Error::new(Code::FailedPrecondition, format!("could not read the secret of option '{key}': {what}")).with_hint(
+            "Provide it on all JobManagers and TaskManagers: set a variable before they start, or put a file at \
+             the same path.",
         )
     };
     match place.split_once(':') {
@@ -68,7 +69,7 @@ fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
             let variable = format!("WEIR_SECRET_{namespace}__{place}");
             std::env::var(&variable).map_err(|_| missing(format!("this process has {lacks}no variable {variable}")))
         }
-        _ => Err(Error::invalid(format!("option '{key}' names its secret in a way that there is not")).with_hint(
+        _ => Err(Error::invalid(format!("option '{key}' has an invalid secret reference")).with_hint(
             "Write 'secret:NAME', with letters, digits and single '_' or '-' between them; or 'secret:env:NAME', or 'secret:file:PATH'.",
         )),
     }

@@ -17,8 +17,10 @@ pub const TIME_UNIT: &str = "json.time-unit";
 /// The option that gives the unit of numbers in DATE columns.
 pub const DATE_UNIT: &str = "json.date-unit";
 
-const ON_ERROR: &str = "read values that do not fit as NULL, and count and skip what is no record, instead of failing the job; default false";
-const FOR_FLINK: &str = "taken for Flink's sake: maps have no NULL keys, and decimals are always written plainly";
+const ON_ERROR: &str =
+    "read invalid values as NULL, and count and skip malformed records, instead of failing the job; default false";
+const FOR_FLINK: &str =
+    "accepted for Flink compatibility: maps have no NULL keys, and decimals are always written in plain notation";
 
 /// Options that everything written as JSON has, whatever it is called.
 macro_rules! json_options {
@@ -29,12 +31,12 @@ macro_rules! json_options {
             OptionSpec::optional(
                 concat!($format, ".timestamp-format.standard"),
                 OptionKind::Choice(&["SQL", "ISO-8601"]),
-                "sink: `ISO-8601` writes a T between date and time, `SQL` a blank; both are read; default SQL",
+                "sink: `ISO-8601` writes a T between date and time, `SQL` a space; sources read both; default SQL",
             ),
             OptionSpec::optional(
                 concat!($format, ".encode.ignore-null-fields"),
                 OptionKind::Boolean,
-                "sink: leave fields out that are NULL; default false",
+                "sink: omit NULL fields; default false",
             ),
             OptionSpec::optional(concat!($format, ".encode.decimal-as-plain-number"), OptionKind::Boolean, FOR_FLINK),
             OptionSpec::optional(
@@ -52,7 +54,8 @@ use json_options;
 const NUMBERS_COUNT: OptionSpec = OptionSpec::optional(
     TIMESTAMP_UNIT,
     OptionKind::Choice(&["s", "ms", "us", "ns"]),
-    "source: what numbers in columns of TIMESTAMP and TIME count; default the type's unit, if that can be meant",
+    "source: the unit of numbers in TIMESTAMP and TIME columns; default the type's unit, if the result is \
+     plausible",
 );
 
 const TIME_NUMBERS: OptionSpec = OptionSpec::optional(
@@ -84,7 +87,7 @@ pub static JSON: Format = Format::new(
             OptionSpec::optional(
                 "json.decode.json-parser.enabled",
                 OptionKind::Boolean,
-                "taken for Flink's sake: there is one parser",
+                "accepted for Flink compatibility: there is only one parser",
             ),
         ]
     ),
@@ -100,27 +103,27 @@ pub static CSV: Format = Format {
             OptionSpec::optional(
                 "csv.quote-character",
                 OptionKind::Text,
-                "what stands around fields with delimiters or line breaks; default '\"'",
+                "the character that encloses fields with delimiters or line breaks; default '\"'",
             ),
             OptionSpec::optional(
                 "csv.disable-quote-character",
                 OptionKind::Boolean,
-                "quotes are characters like any other; default false",
+                "treat quotes as ordinary characters; default false",
             ),
             OptionSpec::optional(
                 "csv.escape-character",
                 OptionKind::Text,
-                "stands before a character that is to be taken as it is; default none",
+                "the character that escapes the next character; default none",
             ),
             OptionSpec::optional(
                 "csv.array-element-delimiter",
                 OptionKind::Text,
-                "one character between the parts of an ARRAY or a ROW; default ';'",
+                "the character that separates the elements of an ARRAY or a ROW; default ';'",
             ),
             OptionSpec::optional(
                 "csv.allow-comments",
                 OptionKind::Boolean,
-                "lines that begin with # are no records; default false",
+                "skip lines that begin with #; default false",
             ),
             OptionSpec::optional(
                 "csv.ignore-first-line",
@@ -130,7 +133,7 @@ pub static CSV: Format = Format {
             OptionSpec::optional(
                 "csv.null-literal",
                 OptionKind::Text,
-                "text that stands for NULL; default: an empty one does, but for a STRING",
+                "the string that represents NULL; by default an empty field is NULL, except in a STRING column",
             ),
             OptionSpec::optional(
                 "csv.empty-string-as-null",
@@ -166,7 +169,7 @@ pub static CSV: Format = Format {
             OptionSpec::optional(
                 "csv.write-bigdecimal-in-scientific-notation",
                 OptionKind::Boolean,
-                "taken for Flink's sake: decimals are always written plainly",
+                "accepted for Flink compatibility: decimals are always written in plain notation",
             ),
         ],
     )
@@ -181,17 +184,18 @@ pub static RAW: Format = Format {
             OptionSpec::optional(
                 "raw.charset",
                 OptionKind::Text,
-                "of texts: UTF-8, US-ASCII, ISO-8859-1, windows-1252, UTF-16, UTF-16BE or UTF-16LE; default UTF-8",
+                "the encoding of strings: UTF-8, US-ASCII, ISO-8859-1, windows-1252, UTF-16, UTF-16BE or \
+                 UTF-16LE; default UTF-8",
             ),
             OptionSpec::optional(
                 "raw.endianness",
                 OptionKind::Choice(&["big-endian", "little-endian"]),
-                "which byte of a number comes first; default big-endian",
+                "the byte order of numbers; default big-endian",
             ),
             OptionSpec::optional(
                 "raw.line-delimiter",
                 OptionKind::Text,
-                "a text that separates several rows in a record, and is written behind each; default none",
+                "a string that separates the rows in a record, and is written after each row; default none",
             ),
         ],
     )
@@ -215,7 +219,7 @@ pub static PARQUET: Format = Format::new(
                 "zstd",
                 "lz4_raw",
             ]),
-            "sink: how pages are packed; all are read; default SNAPPY",
+            "sink: the compression codec of pages; sources read all of these; default SNAPPY",
         ),
         OptionSpec::optional("parquet.utc-timezone", OptionKind::Boolean, PARQUET_TIMES),
         OptionSpec::optional("parquet.write.int64.timestamp", OptionKind::Boolean, PARQUET_TIMES),
@@ -227,8 +231,8 @@ pub static PARQUET: Format = Format::new(
     ],
 );
 
-const PARQUET_TIMES: &str =
-    "taken for Flink's sake: timestamps are written as INT64 of their own unit, and no time zone shifts them";
+const PARQUET_TIMES: &str = "accepted for Flink compatibility: timestamps are written as INT64 in their own unit, without time zone \
+     conversion";
 
 /// Messages of Protobuf.
 pub static PROTOBUF: Format = Format::new(
@@ -237,7 +241,7 @@ pub static PROTOBUF: Format = Format::new(
         OptionSpec::optional(
             "protobuf.message-class-name",
             OptionKind::Text,
-            "the message that a record is: its full name, or that of its class in Java",
+            "the message type of the records: its full name, or its Java class name",
         ),
         OptionSpec::optional(
             "protobuf.schema-file",
@@ -253,7 +257,8 @@ pub static PROTOBUF: Format = Format::new(
         OptionSpec::optional(
             "protobuf.confluent.url",
             OptionKind::Text,
-            "source: the schema registry against which Confluent's headers are verified; several addresses of it with commas",
+            "source: the schema registry against which Confluent's headers are verified; separate several URLs \
+             with commas",
         ),
         OptionSpec::secret("protobuf.confluent.basic-auth.user-info", "`name:password` for the registry"),
         OptionSpec::secret("protobuf.confluent.bearer-auth.token", "a token for the registry"),
@@ -271,12 +276,12 @@ pub static PROTOBUF: Format = Format::new(
         OptionSpec::optional(
             "protobuf.read-default-values",
             OptionKind::Boolean,
-            "source: what a message lacks has its default, and is not NULL; default false",
+            "source: read missing fields as their default values instead of NULL; default false",
         ),
         OptionSpec::optional(
             "protobuf.write-null-string-literal",
             OptionKind::Text,
-            "sink: what stands for NULL in arrays and maps of texts; default an empty text",
+            "sink: the string written for NULL in arrays and maps of strings; default the empty string",
         ),
     ],
 );
@@ -285,8 +290,8 @@ pub static PROTOBUF: Format = Format::new(
 pub(crate) const UPSERTS: OptionSpec = OptionSpec::optional(
     CHANGELOG_MODE,
     OptionKind::Choice(&["append", UPSERT]),
-    "`upsert`: a record is the newest version of the row of its key, which is the PRIMARY KEY, and an empty one deletes it; of \
-     changes that are read, what the row was before does not count; default append",
+    "`upsert`: a record is the latest row for its key, which is the PRIMARY KEY, and an empty record deletes \
+     the row; sources ignore the old row of a change; default append",
 );
 
 /// All of them that have records.

@@ -19,7 +19,7 @@ pub(crate) fn parse_share(name: &str) -> Option<(u64, u64)> {
 pub(crate) fn shares(table: &ConnectorSpec, parallelism: Parallelism) -> Result<u64> {
     let count = table.integer("splits", u64::from(parallelism.get()))?;
     if count == 0 || count > SPLITS_MAX {
-        return Err(Error::invalid(format!("option 'splits' must lie between 1 and {SPLITS_MAX}, not {count}")));
+        return Err(Error::invalid(format!("option 'splits' must be between 1 and {SPLITS_MAX}, not {count}")));
     }
     Ok(count)
 }

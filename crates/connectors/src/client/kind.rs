@@ -16,7 +16,11 @@ static CLIENT: Descriptor = Descriptor {
     sink: true,
     is_internal: true,
     partitions: Partitions::Ignored,
-    ..Descriptor::new("client", &[OptionSpec::required(QUERY, OptionKind::Text, "the query whose rows they are")], &[])
+    ..Descriptor::new(
+        "client",
+        &[OptionSpec::required(QUERY, OptionKind::Text, "the query that produces the rows")],
+        &[],
+    )
 };
 
 impl Connector for Client {

@@ -133,7 +133,7 @@ impl Column {
     }
 
     fn unknown(&self) -> ArrowError {
-        ArrowError::SchemaError(format!("no values of type {} can be made for '{}'", self.data_type, self.values.path))
+        ArrowError::SchemaError(format!("cannot generate values of type {} for '{}'", self.data_type, self.values.path))
     }
 
     fn primitives<T: ArrowPrimitiveType>(

@@ -80,7 +80,7 @@ fn generate(made: &Made, data_type: &DataType, draws: Draws, seeds: &[Seed]) -> 
         (Made::Multiset(element, length), DataType::Map(entries, _)) => {
             map((element, None), entries, draws, &of_elements(seeds, *length), *length)
         }
-        (_, other) => Err(ArrowError::SchemaError(format!("no collections of type {other} can be made"))),
+        (_, other) => Err(ArrowError::SchemaError(format!("cannot generate collections of type {other}"))),
     }
 }
 
@@ -101,7 +101,7 @@ fn map(
     length: usize,
 ) -> Result<ArrayRef, ArrowError> {
     let DataType::Struct(fields) = entries.data_type() else {
-        return Err(ArrowError::SchemaError("the entries of a map are no struct".to_owned()));
+        return Err(ArrowError::SchemaError("map entries are not a struct".to_owned()));
     };
     let keys = generate(key, fields[0].data_type(), draws, seeds)?;
     let converter = RowConverter::new(vec![SortField::new(keys.data_type().clone())])?;
@@ -155,6 +155,6 @@ fn times(ms: impl Iterator<Item = Option<i64>>, data_type: &DataType) -> Result<
             let format_options = FormatOptions::new().with_timestamp_format(Some("%Y-%m-%d %H:%M:%S%.3f"));
             cast_with_options(&times, data_type, &CastOptions { safe: false, format_options })?
         }
-        other => return Err(ArrowError::SchemaError(format!("no times of type {other} can be made"))),
+        other => return Err(ArrowError::SchemaError(format!("cannot generate date/time values of type {other}"))),
     })
 }

@@ -79,10 +79,10 @@ fn a_script_is_refused_whose_expressions_do_not_fit() {
     assert_eq!(refused("a INT", ""), "line 1, column 17: column a needs the option 'fields.a.expression'");
     assert_eq!(
         refused("a INT", &of("#{Name.firstName}")).split_once(" ('").unwrap().0,
-        "line 1, column 77: option 'fields.a.expression' makes no values of column a"
+        "line 1, column 77: option 'fields.a.expression' cannot generate values for column a"
     );
     assert!(refused("a MAP<INT, STRING>", &of("1")).contains("needs the option 'fields.a.key.expression'"));
-    assert!(refused("a INT", &(of("1") + ", 'fields.a.length' = '2'")).contains("for an ARRAY, MAP or MULTISET"));
+    assert!(refused("a INT", &(of("1") + ", 'fields.a.length' = '2'")).contains("requires an ARRAY, MAP or MULTISET"));
     assert!(refused("a TIMESTAMP(3)", &of("today")).contains("date.past"));
-    assert!(refused("a INT", &(of("1") + ", 'fields.b.null-rate' = '1'")).contains("no stored column"));
+    assert!(refused("a INT", &(of("1") + ", 'fields.b.null-rate' = '1'")).contains("not a physical column"));
 }

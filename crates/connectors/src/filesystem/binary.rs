@@ -58,13 +58,14 @@ pub(super) fn read_delimited(
     let (mut chunk, mut number) = (Chunk::default(), 0_u64);
     let failed = |number: u64, error: &io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            Error::new(Code::MalformedRecord, format!("the file ends within record {number}"))
-                .with_hint("Records of this format each come behind their length in a file.")
+            Error::new(Code::MalformedRecord, format!("unexpected end of file in record {number}"))
+                .with_hint("In files of this format, each record must be prefixed with its length.")
         }
         io::ErrorKind::InvalidData => {
-            Error::new(Code::MalformedRecord, format!("record {number} has no length")).with_detail(error.to_string())
+            Error::new(Code::MalformedRecord, format!("record {number} has an invalid length prefix"))
+                .with_detail(error.to_string())
         }
-        _ => Error::io(format!("cannot read on at record {number}"), error),
+        _ => Error::io(format!("could not read record {number}"), error),
     };
     loop {
         number += 1;
@@ -102,11 +103,11 @@ fn read_one(input: &mut impl Read, out: &mut Vec<u8>) -> io::Result<bool> {
         }
         place += 1;
         if place == 5 {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a length has more than five bytes"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the prefix is longer than five bytes"));
         }
     }
     if length > RECORD_BYTES_MAX as u64 {
-        let what = format!("it would have {length} bytes, more than {RECORD_BYTES_MAX}");
+        let what = format!("the length of {length} bytes exceeds the limit of {RECORD_BYTES_MAX}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     let read = input.take(length).read_to_end(out)?;

@@ -78,8 +78,9 @@ pub(super) fn value_in(path: &str, name: &str) -> Result<String> {
     // Hive writes the names of columns in lower case.
     let value = find(&|found| found == name).or_else(|| find(&|found| equals_ignoring_case(found, name)));
     value.flatten().ok_or_else(|| {
-        Error::invalid(format!("{path} lies in no partition of column '{name}'"))
-            .with_hint(format!("The table is PARTITIONED BY it: its files lie in directories named {name}=VALUE."))
+        Error::invalid(format!("{path} is not in a partition directory of column '{name}'")).with_hint(format!(
+            "The table is PARTITIONED BY this column, so its files must be in directories named {name}=VALUE."
+        ))
     })
 }
 
@@ -134,7 +135,7 @@ mod tests {
         assert_eq!(value_in("x=100%/a", "x").unwrap(), "100%");
         for outside in ["part-0.csv", "dt=1", "hm=1/part-0"] {
             let error = value_in(outside, "dt").unwrap_err();
-            assert_eq!(error.message, format!("{outside} lies in no partition of column 'dt'"));
+            assert_eq!(error.message, format!("{outside} is not in a partition directory of column 'dt'"));
         }
     }
 }

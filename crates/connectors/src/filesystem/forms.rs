@@ -102,38 +102,50 @@ async fn csv_that_may_mean_something_else_is_refused_with_what_to_do() {
             "another delimiter",
             "1;2;true;;;Ann",
             &[],
-            "the record has 1 field, the table 6 columns",
+            "the record has 1 field, but the table has 6 columns",
             "'csv.field-delimiter' = ';'",
         ),
-        ("a decimal comma", "1;2,50;true;;;Ann", &[SEMICOLON], "column price: 2,50 is no DECIMAL(10, 2)", "columns"),
-        ("a fraction of an INT", "1.5,2,true,,,Ann", &[], "column id: 1.5 is no INT", "columns"),
-        ("a day first", "1,2,true,31.01.2026,,Ann", &[], "column day: 31.01.2026 is no DATE", "columns"),
+        (
+            "a decimal comma",
+            "1;2,50;true;;;Ann",
+            &[SEMICOLON],
+            "column price: 2,50 is not a valid DECIMAL(10, 2)",
+            "columns",
+        ),
+        ("a fraction of an INT", "1.5,2,true,,,Ann", &[], "column id: 1.5 is not a valid INT", "columns"),
+        ("a day first", "1,2,true,31.01.2026,,Ann", &[], "column day: 31.01.2026 is not a valid DATE", "columns"),
         (
             "an American date",
             "1,2,true,,01/02/2026 10:00,Ann",
             &[],
-            "column at: 01/02/2026 10:00 is no TIMESTAMP(3)",
+            "column at: 01/02/2026 10:00 is not a valid TIMESTAMP(3)",
             "columns",
         ),
-        ("a year without its century", "1,2,true,26-01-31,,Ann", &[], "column day: 26-01-31 is no DATE", "columns"),
-        ("no boolean", "1,2,yes,,,Ann", &[], "column paid: yes is no BOOLEAN", "columns"),
+        (
+            "a year without its century",
+            "1,2,true,26-01-31,,Ann",
+            &[],
+            "column day: 26-01-31 is not a valid DATE",
+            "columns",
+        ),
+        ("no boolean", "1,2,yes,,,Ann", &[], "column paid: yes is not a valid BOOLEAN", "columns"),
         (
             "a word for NULL",
             "1,\\N,true,,,Ann",
             &[],
-            "column price: \\N is no DECIMAL(10, 2)",
+            "column price: \\N is not a valid DECIMAL(10, 2)",
             "'csv.null-literal' = '\\N'",
         ),
-        ("a header", "id,price,paid,day,at,name", &[], "column id: id is no INT", "csv.ignore-first-line"),
+        ("a header", "id,price,paid,day,at,name", &[], "column id: id is not a valid INT", "csv.ignore-first-line"),
     ] {
         let error = read("csv", columns(), line.as_bytes(), options).await.unwrap_err();
         assert_eq!(error.code, Code::MalformedRecord, "{name}");
-        assert!(error.message.contains("file:1 does not decode"), "{name}: {error:?}");
+        assert!(error.message.contains("file:1 could not be decoded"), "{name}: {error:?}");
         assert!(error.detail.as_ref().unwrap().starts_with(detail), "{name}: {error:?}");
         assert!(error.hint.as_ref().unwrap().contains(hint), "{name}: {error:?}");
     }
     let error = read("csv", columns(), b"1,2,true,,,B\xf6b", &[]).await.unwrap_err();
-    assert!(error.detail.unwrap().starts_with("the text is not in UTF-8") && error.hint.unwrap().contains("iconv"));
+    assert!(error.detail.unwrap().starts_with("the data is not valid UTF-8") && error.hint.unwrap().contains("iconv"));
 }
 
 #[tokio::test]
@@ -211,14 +223,14 @@ async fn json_is_read_in_every_form() {
 async fn json_that_may_mean_something_else_is_refused_with_what_to_do() {
     let unit = "json.timestamp-unit";
     for (record, detail, hint) in [
-        (r#"{"id":5.7}"#, "column id: 5.7 is no INT", "columns"),
-        (r#"{"id":1,"at":1769853600}"#, "column at: 1769853600 is no TIMESTAMP(3)", unit),
-        (r#"{"id":1,"at":1769853600000000}"#, "column at: 1769853600000000 is no TIMESTAMP(3)", unit),
-        (r#"{"id":1,"day":1769853600}"#, "column day: 1769853600 is no DATE", unit),
-        (r#"{"id":1,"paid":1}"#, "column paid: 1 is no BOOLEAN", "columns"),
-        (r#"{"id":1,"price":123456789.5}"#, "column price: 123456789.5 is no DECIMAL(10, 2)", "columns"),
-        (r#"{"id":1,"name":"a"#, "a text has no closing quote", "columns"),
-        ("[", "the object goes on in the next line", "jq -c '.[]'"),
+        (r#"{"id":5.7}"#, "column id: 5.7 is not a valid INT", "columns"),
+        (r#"{"id":1,"at":1769853600}"#, "column at: 1769853600 is not a valid TIMESTAMP(3)", unit),
+        (r#"{"id":1,"at":1769853600000000}"#, "column at: 1769853600000000 is not a valid TIMESTAMP(3)", unit),
+        (r#"{"id":1,"day":1769853600}"#, "column day: 1769853600 is not a valid DATE", unit),
+        (r#"{"id":1,"paid":1}"#, "column paid: 1 is not a valid BOOLEAN", "columns"),
+        (r#"{"id":1,"price":123456789.5}"#, "column price: 123456789.5 is not a valid DECIMAL(10, 2)", "columns"),
+        (r#"{"id":1,"name":"a"#, "a string has no closing quote", "columns"),
+        ("[", "the object continues on the next line", "jq -c '.[]'"),
     ] {
         let error = read("json", columns(), record.as_bytes(), &[]).await.unwrap_err();
         assert_eq!(error.code, Code::MalformedRecord, "{record}");
@@ -247,5 +259,5 @@ async fn values_of_json_mean_what_others_make_of_them() {
 "#;
     assert_eq!(read("json", columns.clone(), file.as_bytes(), &[]).await.unwrap(), rows);
     let error = read("json", columns, br#"{"f":1e39}"#, &[]).await.unwrap_err();
-    assert!(error.detail.unwrap().starts_with("column f: 1e39 is no FLOAT"));
+    assert!(error.detail.unwrap().starts_with("column f: 1e39 is not a valid FLOAT"));
 }

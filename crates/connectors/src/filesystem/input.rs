@@ -31,7 +31,7 @@ pub(super) fn open(path: &Path) -> Result<Input> {
 pub(super) fn file(path: &Path) -> Result<File> {
     File::open(path).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => Error::new(Code::NotFound, format!("file {} does not exist", path.display()))
-            .with_hint("It was there when the job was created. Every TaskManager must see it under the same path."),
+            .with_hint("It existed when the job was created. Every TaskManager must see it under the same path."),
         _ => Error::io(format!("cannot open {}", path.display()), &error),
     })
 }
@@ -49,13 +49,16 @@ pub(super) fn unpacked(path: &Path) -> Result<Input> {
         // An empty file, packed.
         [b'B', b'Z', b'h', b'1'..=b'9', 0x17, 0x72, 0x45, 0x38, 0x50, 0x90] => Box::new(MultiBzDecoder::new(input)),
         [b'P', b'A', b'R', b'1', ..] if has_parquet_footer(file(path)?).map_err(failed)? => {
-            return Err(Error::new(Code::Unsupported, format!("file {} is packed as Parquet", path.display()))
+            return Err(Error::new(Code::Unsupported, format!("file {} is in Parquet format", path.display()))
                 .with_hint("Set 'format' = 'parquet'."));
         }
         signature => match packed(signature) {
             Some(kind) => {
-                return Err(Error::new(Code::Unsupported, format!("file {} is packed as {kind}", path.display()))
-                    .with_hint("Unpack it, or pack it with gzip or bzip2."));
+                return Err(Error::new(
+                    Code::Unsupported,
+                    format!("file {} is compressed with {kind}", path.display()),
+                )
+                .with_hint("Decompress it, or recompress it with gzip or bzip2."));
             }
             None => input,
         },
@@ -76,7 +79,7 @@ fn has_parquet_footer(mut file: File) -> io::Result<bool> {
 /// What else a file may be packed as.
 fn packed(signature: &[u8]) -> Option<&'static str> {
     const KINDS: [(&[u8], &str); 3] =
-        [(b"PK\x03\x04", "zip (as are workbooks of Excel)"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ\0", "xz")];
+        [(b"PK\x03\x04", "zip (it may be an Excel workbook)"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ\0", "xz")];
     KINDS.iter().find(|(begin, _)| signature.starts_with(begin)).map(|(_, kind)| *kind)
 }
 
@@ -226,7 +229,8 @@ mod tests {
         assert_eq!(read(b"BZh was here").unwrap(), "BZh was here");
         let error = read(b"PK\x03\x04....").unwrap_err();
         assert!(
-            error.code == Code::Unsupported && error.message.ends_with("is packed as zip (as are workbooks of Excel)")
+            error.code == Code::Unsupported
+                && error.message.ends_with("is compressed with zip (it may be an Excel workbook)")
         );
     }
 }

@@ -64,66 +64,62 @@ static FILES: Descriptor = Descriptor {
 
 const OPTIONS: &[OptionSpec] = &[
     OptionSpec::required("path", OptionKind::Text, "source: a file or directory; sink: a directory"),
-    OptionSpec::required(
-        "format",
-        OptionKind::Choice(NAMES),
-        "how records are written: see docs/connectors/formats.md",
-    ),
+    OptionSpec::required("format", OptionKind::Choice(NAMES), "the record format: see docs/connectors/formats.md"),
     OptionSpec::optional(
         MONITOR_INTERVAL,
         OptionKind::Duration,
-        "source: how often to look for new files while the job runs, which has no end then; default: never",
+        "source: how often to check for new files, which makes the source unbounded; default never",
     ),
     OptionSpec::optional(
         "lookup.cache",
         OptionKind::Choice(&["FULL"]),
-        "lookup joins: the whole table is kept in memory; the default, and the only way",
+        "lookup joins: the whole table is kept in memory; the default and only mode",
     ),
     OptionSpec::optional(
         LOOKUP_RELOAD_INTERVAL,
         OptionKind::Duration,
-        "lookup joins: how often the files are read anew; default 0: once, when the job starts",
+        "lookup joins: how often the files are reloaded; default 0: load once, when the job starts",
     ),
     UPSERTS,
     OptionSpec::optional(
         "sink.rolling-policy.file-size",
         OptionKind::Size,
-        "sink: a file that has so many bytes is closed; default 128 mb",
+        "sink: the size at which a file is rolled; default 128 mb",
     ),
     OptionSpec::optional(
         "sink.rolling-policy.rollover-interval",
         OptionKind::Duration,
-        "sink: a file is written to for so long at most, and never across a checkpoint; default 30 min",
+        "sink: the maximum time a file stays open; files are also rolled at each checkpoint; default 30 min",
     ),
     OptionSpec::optional(
         INACTIVITY_INTERVAL,
         OptionKind::Duration,
-        "sink: a file that has not been written to for this long is not written to again; default 30 min",
+        "sink: a file is rolled after this long without writes; default 30 min",
     ),
     OptionSpec::optional(
         SINK_PARALLELISM,
         OptionKind::Integer,
-        "sink: the most subtasks that write; default all of the job",
+        "sink: the maximum number of writing subtasks; default the job's parallelism",
     ),
     OptionSpec::optional(
         "sink.rolling-policy.check-interval",
         OptionKind::Duration,
-        "taken for Flink's sake: a file's age is looked at with everything that is written to it",
+        "accepted for Flink compatibility: a file's age is checked on every write",
     ),
     OptionSpec::optional(
         "sink.partition-commit.policy.kind",
         OptionKind::Choice(&["success-file"]),
-        "sink: a partition that is complete gets an empty file that says so; default none",
+        "sink: mark each complete partition with an empty success file; default none",
     ),
     OptionSpec::optional(
         "sink.partition-commit.success-file.name",
         OptionKind::Text,
-        "the name of that file; default _SUCCESS",
+        "the name of the success file; default _SUCCESS",
     ),
     OptionSpec::optional(
         "sink.partition-commit.trigger",
         OptionKind::Choice(&["process-time", "partition-time"]),
-        "sink: a partition is complete when this clock has passed its beginning by the delay; default process-time",
+        "sink: a partition is complete when this clock passes its start time plus the delay; default process-time",
     ),
     OptionSpec::optional("sink.partition-commit.delay", OptionKind::Duration, "see the trigger; default 0"),
     OptionSpec::optional(
@@ -135,7 +131,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(
         "partition.time-extractor.timestamp-pattern",
         OptionKind::Text,
-        "where a partition's time is: '$dt $hm:00' for the columns dt and hm; default the first column",
+        "the template of a partition's time: '$dt $hm:00' for the columns dt and hm; default the first column",
     ),
     OptionSpec::optional(
         "partition.time-extractor.timestamp-formatter",
@@ -168,8 +164,8 @@ impl Connector for Files {
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
         if table.connector.integer(SINK_PARALLELISM, 1).is_ok_and(|subtasks| subtasks == 0) {
-            let error = Error::invalid("a sink needs a subtask")
-                .with_hint("Leave 'sink.parallelism' out, or set it to 1 or more.");
+            let error = Error::invalid("the sink parallelism must be at least 1")
+                .with_hint("Remove 'sink.parallelism', or set it to 1 or more.");
             return Err(Refusal::of_option(SINK_PARALLELISM, error));
         }
         if let Some(path) = table.connector.options.get_mut("path")
@@ -213,7 +209,7 @@ const RAW_CHARSET: &str = "raw.charset";
 fn check_charset(table: &ConnectorSpec) -> Result<()> {
     if table.text(RAW_CHARSET).is_some_and(|charset| charset.trim().to_ascii_uppercase().starts_with("UTF-16")) {
         return Err(Error::new(Code::Unsupported, "files of format 'raw' cannot be declared as UTF-16")
-            .with_hint("Remove the option. A source detects UTF-16 files by itself, and a sink writes UTF-8."));
+            .with_hint("Remove the option. A source detects UTF-16 files automatically, and a sink writes UTF-8."));
     }
     Ok(())
 }

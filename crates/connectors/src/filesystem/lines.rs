@@ -296,7 +296,7 @@ impl<R: Read> RecordReader<R> {
         match read {
             Ok(read) => self.ended = read == 0,
             Err(error) if self.chunk.bytes.len() > length => self.failure = Some(error),
-            Err(error) => return Err(Error::io(format!("cannot read on at line {}", self.seen_line), &error)),
+            Err(error) => return Err(Error::io(format!("could not read line {}", self.seen_line), &error)),
         }
         Ok(())
     }

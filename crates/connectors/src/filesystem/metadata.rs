@@ -55,7 +55,8 @@ impl Metadata {
 
     /// The value of a key for so many rows of a file.
     pub(super) fn column(&self, key: &str, (path, relative): (&Path, &str), rows: usize) -> Result<ArrayRef> {
-        let unknown = |error: std::io::Error| Error::io(format!("cannot say {key} of {}", path.display()), &error);
+        let unknown =
+            |error: std::io::Error| Error::io(format!("could not determine {key} of {}", path.display()), &error);
         let number = |number: u128| Arc::new(Int64Array::from_value(i64::try_from(number).unwrap_or(i64::MAX), rows));
         let text = |text: Option<String>| Arc::new(StringArray::from_iter(std::iter::repeat_n(text, rows)));
         Ok(match (key, partition::parse_key(key)) {

@@ -56,7 +56,7 @@ impl Runtime for Files {
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
-    Error::internal("rows do not fit their table").with_detail(error.to_string())
+    Error::internal("rows do not match the table's schema").with_detail(error.to_string())
 }
 
 fn in_file(path: &Path, error: Error) -> Error {

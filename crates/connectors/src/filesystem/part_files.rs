@@ -160,10 +160,10 @@ impl PartFiles {
             return Ok(());
         }
         let (table, marker) = (self.table.display(), marker::path(&self.table, family, *attempt));
-        let what = format!("{table} is not the directory that the JobManager knows by this path");
+        let what = format!("{table} is not the same directory as on the JobManager");
         Err(Error::new(Code::FailedPrecondition, what)
-            .with_detail(format!("{} does not exist here, which the JobManager has put there", marker.display()))
-            .with_hint("Mount the same storage there on the machines of the JobManager and of all TaskManagers."))
+            .with_detail(format!("{} was created by the JobManager, but does not exist here", marker.display()))
+            .with_hint("Mount the same storage at this path on the JobManager and all TaskManagers."))
     }
 
     /// Opens a partition's next file, and leaves behind when the partition is complete.
@@ -183,7 +183,7 @@ impl PartFiles {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
                 created => created.map(drop),
             });
-            noted.map_err(|error| self.failed("note a partition", &error))?;
+            noted.map_err(|error| self.failed("create a partition marker", &error))?;
         }
         let name = self.next.clone();
         let file = create_in(&directory, || begin(&name.in_progress()));
@@ -192,7 +192,7 @@ impl PartFiles {
             Framing::RowGroups(files) => Ok((file, Some(files.begin()?))),
             Framing::Lines | Framing::Delimited => Ok((file, None)),
         });
-        let (file, columns) = begun.map_err(|error| self.failed("begin a part file", &error))?;
+        let (file, columns) = begun.map_err(|error| self.failed("create a part file", &error))?;
         self.next.number += 1;
         let (since, written, waiting) = (Instant::now(), self.writes, Waiting::default());
         Ok(Open { file, name, directory, bytes: 0, since, last_write: since, written, waiting, columns })
@@ -229,7 +229,8 @@ impl PartFiles {
         let PartName { family, attempt, subtask, .. } = &self.next;
         let path = root.join(clock_name(family, *attempt, *subtask, at, self.clock_ms));
         self.bounds.check(&path)?;
-        create_in(&root, || File::create(&path)).map_err(|error| self.failed("note the time", &error))?;
+        create_in(&root, || File::create(&path))
+            .map_err(|error| self.failed("record the partition commit clock", &error))?;
         self.sync(&root)
     }
 }
@@ -241,7 +242,7 @@ impl BlockingOutput for PartFiles {
         if self.has_marker {
             self.check_in_sight()?;
         }
-        weir_durable::create_directories(&self.table).map_err(|error| self.failed("make the directory", &error))
+        weir_durable::create_directories(&self.table).map_err(|error| self.failed("create the directory", &error))
     }
 
     fn write(&mut self, piece: Piece) -> Result<()> {

@@ -56,7 +56,7 @@ struct Extractor {
 }
 
 fn failed(error: ArrowError) -> Error {
-    Error::internal("rows cannot be divided among partitions").with_detail(error.to_string())
+    Error::internal("could not assign rows to partitions").with_detail(error.to_string())
 }
 
 impl Completion {
@@ -68,7 +68,7 @@ impl Completion {
         let mark = spec.text("sink.partition-commit.success-file.name").unwrap_or("_SUCCESS");
         if !mark.starts_with(['_', '.']) || mark.contains('/') {
             return Err(Error::invalid(format!("option 'sink.partition-commit.success-file.name' cannot be '{mark}'"))
-                .with_hint("A name that starts with '_' or '.' is not read as a file of rows."));
+                .with_hint("Use a name that starts with '_' or '.', so that it is not read as a data file."));
         }
         let delay_ms = i64::try_from(spec.duration_ms("sink.partition-commit.delay", 0)?).unwrap_or(i64::MAX);
         let by_partition = spec.text("sink.partition-commit.trigger") == Some("partition-time");
@@ -86,14 +86,13 @@ impl Extractor {
     fn of(spec: &ConnectorSpec) -> Result<Self> {
         let formatter = spec.text("partition.time-extractor.timestamp-formatter").map(Pattern::to_read).transpose();
         let formatter = formatter.map_err(|error| {
-            Error::invalid("option 'partition.time-extractor.timestamp-formatter' is no pattern of a time")
+            Error::invalid("option 'partition.time-extractor.timestamp-formatter' is not a valid timestamp pattern")
                 .with_detail(error.to_string())
         })?;
         let name = spec.text("sink.partition-commit.watermark-time-zone").unwrap_or("UTC");
         if zone(name).is_none() {
-            return Err(
-                Error::invalid(format!("there is no time zone '{name}'")).with_hint("Name it as in 'Europe/Berlin'.")
-            );
+            return Err(Error::invalid(format!("unknown time zone '{name}'"))
+                .with_hint("Use an IANA name such as 'Europe/Berlin'."));
         }
         let pattern = spec.text("partition.time-extractor.timestamp-pattern").map(str::to_owned);
         Ok(Self { pattern, formatter, zone: name.to_owned() })
@@ -117,9 +116,9 @@ impl Extractor {
         };
         let instant = parsed.zip(zone(&self.zone)).and_then(|(parsed, zone)| instant(parsed, zone));
         instant.and_then(|instant| instant.to_unit(TimeUnit::Millisecond)).ok_or_else(|| {
-            Error::invalid(format!("the partition's time '{text}' is no time")).with_hint(
-                "Say with 'partition.time-extractor.timestamp-pattern' where it is, as in '$dt $hm:00', and with \
-                 'partition.time-extractor.timestamp-formatter' how it is written.",
+            Error::invalid(format!("partition time '{text}' is not a valid timestamp")).with_hint(
+                "Set 'partition.time-extractor.timestamp-pattern' to a template such as '$dt $hm:00', and \
+                 'partition.time-extractor.timestamp-formatter' to its format.",
             )
         })
     }
@@ -295,7 +294,7 @@ mod tests {
         let mut partitions = Partitions::of(&spec(&options)).unwrap();
         assert_eq!(partitions.partition(&["15", "00:05"]).unwrap().due_ms, Some(1_436_918_400_000 + 6 * 60_000));
         let error = partitions.partition(&["40", "00:05"]).unwrap_err();
-        assert_eq!(error.message, "the partition's time '2015-07-40 00:05:00' is no time");
+        assert_eq!(error.message, "partition time '2015-07-40 00:05:00' is not a valid timestamp");
         let by_formatter = [options[0], options[1], ("partition.time-extractor.timestamp-formatter", "yyyyMMdd")];
         let mut partitions = Partitions::of(&spec(&by_formatter)).unwrap();
         assert_eq!(partitions.partition(&["20150715", "x"]).unwrap().due_ms, Some(1_436_918_400_000));

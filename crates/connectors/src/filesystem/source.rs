@@ -183,7 +183,7 @@ impl FilesystemSource {
     fn rows(&mut self, split: usize, path: &Path, read: Read) -> Result<SourceEvent> {
         let position = self.files[split].position;
         let (next_offset, decoded) = match read {
-            Read::Decoder(_) => return Err(Error::internal("a decoder was taken for rows")),
+            Read::Decoder(_) => return Err(Error::internal("expected rows, but received a decoder")),
             Read::Rows(decoded, records) => (position + records as u64, decoded),
             Read::Records(chunk) => (chunk.next.unwrap_or(position + chunk.len() as u64), self.decode(path, &chunk)?),
         };
@@ -205,7 +205,7 @@ impl FilesystemSource {
     }
 
     fn decode(&mut self, path: &Path, chunk: &Chunk) -> Result<Decoded> {
-        let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no records")) };
+        let Some(decoder) = &mut self.decoder else { return Err(Error::internal("Parquet has no record decoder")) };
         let place = |index: usize| match (self.reading, chunk.line(index)) {
             (Reading::Blocks, 0) => format!("the schema of {}", path.display()),
             (Reading::Blocks, at) => format!("the block at byte {at} of {}", path.display()),
@@ -279,13 +279,17 @@ fn pass_over(table: &str, root: &Path, path: &Path, missing: Error) -> Result<()
     let is_gone = path.symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let Some(mut others) = std::fs::read_dir(root).ok().filter(|_| is_gone) else { return Err(missing) };
     if others.next().is_none() {
-        return Err(Error::unavailable(format!("{} is empty, and files of it are to be read", root.display()))
-            .with_detail(missing.message)
-            .with_hint(
-                "Mount it on every TaskManager. If it is to be empty, the job goes on once it has a file again.",
-            ));
+        return Err(Error::unavailable(format!(
+            "{} is empty, but the job still has files to read from it",
+            root.display()
+        ))
+        .with_detail(missing.message)
+        .with_hint(
+            "Mount it on every TaskManager. If it is meant to be empty, the job resumes once it contains a \
+                 file again.",
+        ));
     }
-    warn!(table, file = %path.display(), "a file was deleted before anything was read of it: it is passed over");
+    warn!(table, file = %path.display(), "skipping a file that was deleted before it was read");
     Ok(())
 }
 

@@ -166,7 +166,10 @@ async fn malformed_records_are_named_by_file_and_line() {
     let path = directory.path().join("a.json");
     fs::write(&path, format!("{}\n\n{{\"id\":\"x\"}}\n{}", json_lines(0..2), json_lines(2..4))).unwrap();
     let error = table(directory.path(), &[("format", "json")]).read(files(&["a.json"]), 100).await.unwrap_err();
-    assert_eq!((error.code, error.message), (Code::MalformedRecord, format!("{}:5 does not decode", path.display())));
+    assert_eq!(
+        (error.code, error.message),
+        (Code::MalformedRecord, format!("{}:5 could not be decoded", path.display()))
+    );
     let table = table(directory.path(), &[("format", "json"), ("json.ignore-parse-errors", "true")]);
     let read = table.read(files(&["a.json"]), 100).await.unwrap();
     assert_eq!(ids(&read.rows(&table.schema)), [0, 1, 2, 3]);
@@ -186,7 +189,7 @@ async fn files_that_cannot_be_read_are_named() {
     fs::write(&path, &bytes[..bytes.len() - 20]).unwrap();
     let error = table.read(files(&["cut.json.gz"]), 10).await.unwrap_err();
     assert_eq!(error.code, Code::Io);
-    assert!(error.message.contains("cut.json.gz: cannot read on at line"), "{error}");
+    assert!(error.message.contains("cut.json.gz: could not read line"), "{error}");
 }
 
 #[tokio::test]
@@ -382,7 +385,7 @@ async fn a_directory_that_cannot_be_made_fails_the_sink() {
     let mut sink = table(&file.join("out"), &[("format", "json")]).sink(1, 0).unwrap();
     sink.write(&batch(rows(0..1))).unwrap();
     let error = sink.finish().await.unwrap_err();
-    assert!(error.message.starts_with("cannot make the directory in "), "{error}");
+    assert!(error.message.starts_with("cannot create the directory in "), "{error}");
     assert_eq!(sink.write(&batch(rows(0..1))).unwrap_err(), error);
 }
 

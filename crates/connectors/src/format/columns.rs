@@ -320,7 +320,7 @@ impl Column {
     pub(super) fn misfit(&self, value: &str) -> DecodeError {
         let shown: String = value.chars().take(100).collect();
         let cut = if shown.len() < value.len() { "…" } else { "" };
-        let what = format!("{shown}{cut} is no {}", types::name(self.field.data_type()));
+        let what = format!("{shown}{cut} is not a valid {}", types::name(self.field.data_type()));
         DecodeError::of(what).within(self.name())
     }
 
@@ -434,5 +434,5 @@ fn fixed(data_type: &DataType, rows: usize, nulls: Option<NullBuffer>, values: B
 }
 
 fn unknown(data_type: &DataType) -> ArrowError {
-    ArrowError::SchemaError(format!("no values of type {data_type} are read"))
+    ArrowError::SchemaError(format!("cannot read values of type {data_type}"))
 }

@@ -55,8 +55,8 @@ impl CsvOptions {
         let quote = match (character(spec, "csv.quote-character")?, spec.boolean("csv.disable-quote-character", false)?)
         {
             (Some(_), true) => {
-                let what = "options 'csv.quote-character' and 'csv.disable-quote-character' contradict each other";
-                return Err(Error::invalid(what).with_hint("Leave one of them out."));
+                let what = "options 'csv.quote-character' and 'csv.disable-quote-character' are mutually exclusive";
+                return Err(Error::invalid(what).with_hint("Remove one of them."));
             }
             (None, true) => None,
             (given, false) => Some(given.unwrap_or(b'"')),
@@ -64,7 +64,7 @@ impl CsvOptions {
         // A quote that escapes quotes is what they do anyway.
         let escape = escape.filter(|escape| Some(*escape) != quote);
         if quote == Some(delimiter) || escape == Some(delimiter) {
-            return Err(Error::invalid("the field delimiter of CSV cannot be the quote or escape character too"));
+            return Err(Error::invalid("the CSV field delimiter must differ from the quote and escape characters"));
         }
         let has_comments = spec.boolean("csv.allow-comments", false)?;
         let trims_spaces = Ambiguity::LeadingSpace.is_enabled(spec)?;
@@ -124,7 +124,8 @@ fn character(spec: &ConnectorSpec, option: &str) -> Result<Option<u8>> {
     match escaped.or_else(plain) {
         Some(byte) if byte.is_ascii() && !matches!(byte, b'\n' | b'\r') => Ok(Some(byte)),
         _ => Err(Error::invalid(format!("option '{option}' cannot be '{text}'")).with_hint(
-            "Use one ASCII character other than a line break; '\\t' is a tab, '\\u0001' the character of that code.",
+            "Use one ASCII character other than a line break. Write '\\t' for a tab, or a Unicode escape such \
+             as '\\u0001'.",
         )),
     }
 }
@@ -380,7 +381,8 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
 
 fn count_differs(record: &str, fields: usize, columns: usize, delimiter: u8) -> DecodeError {
     let of = |count: usize, what: &str| if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") };
-    let flaw = DecodeError::of(format!("the record has {}, the table {}", of(fields, "field"), of(columns, "column")));
+    let flaw =
+        DecodeError::of(format!("the record has {}, but the table has {}", of(fields, "field"), of(columns, "column")));
     let has_padded_quote = |field: &str| field.starts_with(' ') && field.trim_start().starts_with('"');
     if fields > columns && record.split(char::from(delimiter)).any(has_padded_quote) {
         return flaw.with_hint("If a space precedes the opening quote of a field, set 'csv.trim-spaces' = 'true'.");
@@ -388,7 +390,7 @@ fn count_differs(record: &str, fields: usize, columns: usize, delimiter: u8) -> 
     let separates = |other: &&char| **other != char::from(delimiter) && record.split(**other).count() == columns;
     match [',', ';', '\t', '|'].iter().find(separates) {
         Some(other) if columns > 1 => flaw.with_hint(format!(
-            "If its fields end with '{0}', set 'csv.field-delimiter' = '{0}'.",
+            "If its fields are separated by '{0}', set 'csv.field-delimiter' = '{0}'.",
             other.escape_default()
         )),
         _ => flaw,

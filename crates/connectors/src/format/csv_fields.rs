@@ -131,8 +131,9 @@ impl Marks {
         let mut at = 1;
         loop {
             let special = memchr::memchr2(quote, escape.unwrap_or(quote), &bytes[at..]);
-            let end =
-                at + special.ok_or_else(|| DecodeError::of("a quote is missing: the record ends within a field"))?;
+            let end = at
+                + special
+                    .ok_or_else(|| DecodeError::of("a quote is missing: the record ends in the middle of a field"))?;
             unescaped.push_str(&text[at..end]);
             at = end + 1;
             if Some(bytes[end]) == escape {
@@ -148,8 +149,8 @@ impl Marks {
             text[at..].trim_start_matches(|next| matches!(next, ' ' | '\t') && next != char::from(self.delimiter));
         match behind.strip_prefix(char::from(self.delimiter)) {
             None if !behind.is_empty() => Err(DecodeError::of("text follows a closing quote").with_hint(
-                "Where quotes are a part of the texts, set 'csv.disable-quote-character' = 'true'; where a backslash stands \
-                 before quotes within quotes, 'csv.escape-character' = '\\'.",
+                "If quotes are part of the values, set 'csv.disable-quote-character' = 'true'. If they are \
+                 escaped with a backslash, set 'csv.escape-character' = '\\'.",
             )),
             rest => Ok((&text[..at], rest)),
         }

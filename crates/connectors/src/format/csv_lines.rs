@@ -144,17 +144,19 @@ fn joined(name: &str, column: &ArrayRef, delimiter: u8, null: &str) -> Result<Ar
                     part.write(place, marks, &mut scratch, &mut out)?;
                     if !null.is_empty() && out[start..] == *null.as_bytes() {
                         return Err(Error::invalid(format!(
-                            "a part of column '{name}' equals the null literal '{null}'"
+                            "an element of column '{name}' equals the null literal '{null}'"
                         ))
-                        .with_detail("The parts of an ARRAY or a ROW have no quotes, so it would be read back as NULL.")
+                        .with_detail(
+                            "The elements of an ARRAY or a ROW are not quoted, so it would be read back as NULL.",
+                        )
                         .with_hint("Choose another literal with 'csv.null-literal'."));
                     }
                 }
                 if out[start..].contains(&delimiter) {
-                    let what = format!("a part of column '{name}' has a '{}' in it", char::from(delimiter));
+                    let what = format!("an element of column '{name}' contains '{}'", char::from(delimiter));
                     return Err(Error::invalid(what)
-                        .with_detail("In CSV this character sets the parts of an ARRAY or a ROW apart.")
-                        .with_hint("Choose another with 'csv.array-element-delimiter'."));
+                        .with_detail("In CSV this character separates the elements of an ARRAY or a ROW.")
+                        .with_hint("Choose another delimiter with 'csv.array-element-delimiter'."));
                 }
                 out.push(delimiter);
             }
@@ -247,7 +249,8 @@ impl<'a> Cells<'a> {
             }
             Self::Others { formatter, .. } => {
                 text.clear();
-                write!(text, "{}", formatter.value(row)).map_err(|_| Error::internal("a value has no text"))?;
+                write!(text, "{}", formatter.value(row))
+                    .map_err(|_| Error::internal("could not format a value as a string"))?;
                 // Java reads no other names of them.
                 let text = match text.as_str() {
                     "inf" => "Infinity",
@@ -281,7 +284,7 @@ fn push_text(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
     if marks.trims_spaces && [text.first(), text.last()].into_iter().flatten().any(|byte| marks.is_padding(*byte)) {
         if marks.quote.is_none() {
             return Err(Error::invalid("a string of a CSV table begins or ends with a space, which would be trimmed")
-                .with_hint("Leave 'csv.disable-quote-character' or 'csv.trim-spaces' out."));
+                .with_hint("Remove 'csv.disable-quote-character' or 'csv.trim-spaces'."));
         }
         return push_marked(text, marks, out);
     }
@@ -316,9 +319,9 @@ fn push_marked(text: &[u8], marks: Marks, out: &mut Vec<u8>) -> Result<()> {
         }
         (None, None) => {
             let text: String = String::from_utf8_lossy(text).chars().take(100).collect();
-            return Err(Error::invalid("a text of a CSV table needs quotes, which its options forbid")
-                .with_detail(format!("The text is {text:?}."))
-                .with_hint("Leave 'csv.disable-quote-character' out, or set 'csv.escape-character'."));
+            return Err(Error::invalid("a CSV field needs quotes, but quoting is disabled")
+                .with_detail(format!("The value is {text:?}."))
+                .with_hint("Remove 'csv.disable-quote-character', or set 'csv.escape-character'."));
         }
     }
     Ok(())
@@ -388,7 +391,7 @@ mod tests {
         let mut lists = arrow::array::ListBuilder::new(arrow::array::StringBuilder::new());
         lists.append_value([Some("a;b"), None, Some("c\nd")]);
         let rows = RecordBatch::try_from_iter([("w", Arc::new(lists.finish()) as ArrayRef)]).unwrap();
-        assert_eq!(flattened(rows.clone(), b';', "").unwrap_err().message, "a part of column 'w' has a ';' in it");
+        assert_eq!(flattened(rows.clone(), b';', "").unwrap_err().message, "an element of column 'w' contains ';'");
         assert_eq!(flattened(rows, b'#', "-").unwrap().column(0).as_string::<i32>().value(0), "a;b#-#c\nd");
     }
 
@@ -414,7 +417,7 @@ mod tests {
         let error = lines(texts(), Marks { escape: None, ..alone }).unwrap_err();
         assert_eq!(
             (error.code, error.detail.as_deref()),
-            (weir_types::Code::InvalidArgument, Some("The text is \"a,b\"."))
+            (weir_types::Code::InvalidArgument, Some("The value is \"a,b\"."))
         );
     }
 }

@@ -86,9 +86,8 @@ impl Read for Objects {
                 return Ok(());
             }
             if matches!(text.trim(), "[" | "{") {
-                return Err(DecodeError::of("the object goes on in the next line").with_hint(
-                    "Write each object in a line of its own, for example with `jq -c`, or `jq -c '.[]'` for an array.",
-                ));
+                return Err(DecodeError::of("the object continues on the next line")
+                    .with_hint("Write one object per line, for example with `jq -c`, or `jq -c '.[]'` for an array."));
             }
         }
         let mut cursor = Cursor::new(text);
@@ -110,7 +109,7 @@ impl Read for Objects {
 /// A record's text.
 pub(super) fn text(record: &[u8]) -> Result<&str, DecodeError> {
     simdutf8::basic::from_utf8(record).map_err(|_| {
-        DecodeError::of("the text is not in UTF-8")
+        DecodeError::of("the data is not valid UTF-8")
             .with_hint("Save the data in UTF-8, for example with `iconv -f WINDOWS-1252 -t UTF-8`.")
     })
 }

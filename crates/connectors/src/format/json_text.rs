@@ -247,13 +247,14 @@ impl<'a> Cursor<'a> {
     /// Where the next quote or backslash is.
     #[inline(always)]
     fn special(text: &str, start: usize) -> Result<usize, DecodeError> {
-        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(|| DecodeError::of("a text has no closing quote"))
+        scan::find(text.as_bytes(), start, [b'"', b'\\'])
+            .ok_or_else(|| DecodeError::of("a string has no closing quote"))
     }
 
     /// Reads the character that is written after a backslash.
     fn escape(&mut self) -> Result<char, DecodeError> {
         let Some(byte) = self.text.as_bytes().get(self.at) else {
-            return Err(DecodeError::of("a text has no closing quote"));
+            return Err(DecodeError::of("a string has no closing quote"));
         };
         self.at += 1;
         Ok(match byte {
@@ -264,13 +265,13 @@ impl<'a> Cursor<'a> {
             b'r' => '\r',
             b't' => '\t',
             b'u' => self.code()?,
-            _ => return Err(DecodeError::of("a text has a backslash before a character that needs none")),
+            _ => return Err(DecodeError::of("a string has an invalid escape sequence")),
         })
     }
 
     /// The character of a code, or of two that are a surrogate pair. Half a pair stands for no character.
     fn code(&mut self) -> Result<char, DecodeError> {
-        let high = self.unit().ok_or_else(|| DecodeError::of("a text has \\u without four hexadecimal digits"))?;
+        let high = self.unit().ok_or_else(|| DecodeError::of("a string has \\u without four hexadecimal digits"))?;
         if (0xd800..0xdc00).contains(&high) && self.text.as_bytes()[self.at..].starts_with(b"\\u") {
             let behind = Self { at: self.at + 2, ..*self };
             let mut second = behind;
@@ -306,7 +307,7 @@ impl<'a> Cursor<'a> {
             return Ok(word);
         }
         let shown = if length == 0 { self.text[self.at..].chars().take(1).collect() } else { word.to_owned() };
-        Err(DecodeError::of(format!("'{shown}' is no JSON value")))
+        Err(DecodeError::of(format!("'{shown}' is not a valid JSON value")))
     }
 
     /// Passes over the value that comes next, and gives its text.
@@ -405,7 +406,7 @@ impl<'a> Cursor<'a> {
 
 #[cold]
 fn truncated() -> DecodeError {
-    DecodeError::of("the record ends within a value")
+    DecodeError::of("the record ends in the middle of a value")
 }
 
 /// Whether the number at the start of `text` has a zero before another digit of its integer part.

@@ -143,7 +143,7 @@ pub(crate) fn name(spec: &ConnectorSpec) -> &str {
 }
 
 fn unknown(format: &str) -> Error {
-    Error::invalid(format!("there is no format '{format}' of records"))
+    Error::invalid(format!("unknown record format '{format}'"))
 }
 
 /// The value of an option that all kinds of JSON have: under the name of the table's format, or else under that of `json`.
@@ -279,7 +279,7 @@ fn check_types(format: &str, schema: &SchemaRef, has: impl Fn(&DataType) -> bool
         Some(field) => Err(Error::new(
             Code::Unsupported,
             format!(
-                "format '{format}' has no values of type {} (column '{}')",
+                "format '{format}' does not support type {} (column '{}')",
                 weir_functions::types::name(field.data_type()),
                 field.name()
             ),

@@ -130,7 +130,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
 
 fn check(schema: &SchemaRef) -> Result<()> {
     if schema.fields().len() != 1 {
-        let what = format!("format 'raw' has one column, not {}", schema.fields().len());
+        let what = format!("format 'raw' requires exactly one column, not {}", schema.fields().len());
         return Err(Error::new(Code::Unsupported, what));
     }
     check_types("raw", schema, |data_type| {
@@ -149,7 +149,7 @@ fn delimiter(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Option<String>>
     let delimiter = written.replace("\\r", "\r").replace("\\n", "\n").replace("\\t", "\t");
     if delimiter.is_empty() || *schema.field(0).data_type() != DataType::Utf8 {
         return Err(Error::invalid(format!("option '{OPTION}' cannot be '{written}'"))
-            .with_detail("It separates texts in a column of type STRING."));
+            .with_detail("The delimiter separates strings in a column of type STRING."));
     }
     Ok(Some(delimiter))
 }
@@ -173,7 +173,7 @@ struct Raw {
 impl Read for Raw {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let Some(delimiter) = &self.delimiter else { return self.bytes.read(record, rows) };
-        let text = self.bytes.charset.decode(record).ok_or_else(|| DecodeError::of("the text is not in UTF-8"))?;
+        let text = self.bytes.charset.decode(record).ok_or_else(|| DecodeError::of("the data is not valid UTF-8"))?;
         // The last one may have it behind, too.
         let text = text.strip_suffix(delimiter.as_str()).unwrap_or(&text);
         text.split(delimiter.as_str()).try_for_each(|part| {
@@ -206,7 +206,7 @@ impl Bytes {
             _ => self.number(record).is_some_and(|n| column.push_float(f64::from_be_bytes(n))),
         };
         if !fits {
-            let what = if column.is_text() { "what is not in UTF-8".to_owned() } else { bytes(record.len()) };
+            let what = if column.is_text() { "non-UTF-8 data".to_owned() } else { bytes(record.len()) };
             return Err(column.misfit(&what).with_hint("See the options 'raw.charset' and 'raw.endianness'."));
         }
         rows.end(RowOp::Insert)
@@ -214,7 +214,7 @@ impl Bytes {
 }
 
 fn bytes(count: usize) -> String {
-    if count == 1 { "such a byte".to_owned() } else { format!("a record of {count} bytes") }
+    if count == 1 { "the byte".to_owned() } else { format!("a record of {count} bytes") }
 }
 
 /// Writes the values of an only column.
@@ -259,7 +259,7 @@ impl Encode for RawEncoder {
                     DataType::Float64 => {
                         format.push_number(column.as_primitive::<Float64Type>().value(row).to_be_bytes(), bytes);
                     }
-                    other => return Err(Error::internal(format!("format 'raw' has no {other}"))),
+                    other => return Err(Error::internal(format!("format 'raw' does not support type {other}"))),
                 }
             }
             if !self.delimiter.is_empty() {
@@ -337,9 +337,15 @@ mod tests {
             let read = decoder(&options(&[]), schema).unwrap().decode(&[record], |_| "the record".to_owned());
             read.map(|read| read.rows.num_rows()).map_err(|error| error.detail.unwrap_or_default())
         };
-        assert!(read(DataType::Int32, &[1, 2, 3]).unwrap_err().starts_with("column x: a record of 3 bytes is no INT"));
-        assert!(read(DataType::Boolean, &[2]).unwrap_err().starts_with("column x: such a byte is no BOOLEAN"));
-        assert!(read(DataType::Utf8, &[0xff]).unwrap_err().starts_with("column x: what is not in UTF-8 is no STRING"));
+        assert!(
+            read(DataType::Int32, &[1, 2, 3])
+                .unwrap_err()
+                .starts_with("column x: a record of 3 bytes is not a valid INT")
+        );
+        assert!(read(DataType::Boolean, &[2]).unwrap_err().starts_with("column x: the byte is not a valid BOOLEAN"));
+        assert!(
+            read(DataType::Utf8, &[0xff]).unwrap_err().starts_with("column x: non-UTF-8 data is not a valid STRING")
+        );
         assert_eq!(read(DataType::Utf8, b""), Ok(1));
         let two = vec![Field::new("x", DataType::Utf8, true), Field::new("y", DataType::Utf8, true)];
         assert!(decoder(&options(&[]), Arc::new(Schema::new(two))).is_err());

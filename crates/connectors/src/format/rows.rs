@@ -385,7 +385,7 @@ impl Decoder {
         let all_inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Decoded {
             rows: rows.map_err(|error| {
-                Error::internal("what was read does not fit together").with_detail(error.to_string())
+                Error::internal("could not build a batch from the decoded columns").with_detail(error.to_string())
             })?,
             ops: (!all_inserts).then(|| ops.into()),
             records: origins,
@@ -408,12 +408,12 @@ impl Decoder {
     fn malformed(&self, flaw: &DecodeError, record: &[u8], place: &str) -> Error {
         let hint = flaw.0.hint.clone().unwrap_or_else(|| match &self.ignore_option {
             Some(option) if !flaw.0.is_of_table => format!(
-                "Correct the table's columns, or set '{option}' = 'true' to read such values as NULL, and to count and skip what \
-                 is no record."
+                "Correct the table's columns, or set '{option}' = 'true' to read such values as NULL, and to \
+                 count and skip malformed records."
             ),
             _ => "Correct the table's columns.".to_owned(),
         });
-        Error::new(Code::MalformedRecord, format!("{place} does not decode"))
+        Error::new(Code::MalformedRecord, format!("{place} could not be decoded"))
             .with_detail(format!("{flaw}; the record is {}", self.excerpt(record.get(flaw.0.from..).unwrap_or(record))))
             .with_hint(hint)
     }

@@ -119,7 +119,7 @@ fn the_malformed_record_is_named_with_its_column() {
         (r#"{"n":3}"#, "id"),
         (r#"{"id":null}"#, "id"),
         (r#"{"id":99999999999999999999}"#, "id"),
-        (r#"{"id":1"#, "the record ends within a value"),
+        (r#"{"id":1"#, "the record ends in the middle of a value"),
         (r#"{"id":1}{"id":2}"#, "object"),
         (r#"{"id":1} x"#, ""),
         ("17", "object"),
@@ -132,7 +132,10 @@ fn the_malformed_record_is_named_with_its_column() {
             let mut records = vec![r#"{"id":1,"n":null}"#; 7];
             records[place] = bad;
             let error = json(fields(), &records).err().unwrap_or_else(|| panic!("{bad:?} decodes"));
-            assert_eq!((error.code, error.message), (Code::MalformedRecord, format!("record {place} does not decode")));
+            assert_eq!(
+                (error.code, error.message),
+                (Code::MalformedRecord, format!("record {place} could not be decoded"))
+            );
             let detail = error.detail.unwrap();
             assert!(detail.contains(reason) && detail.ends_with(&format!("the record is {bad}")), "{detail}");
         }
@@ -268,7 +271,7 @@ fn decimals_are_rounded_half_up() {
     let rows = read(&mut decoder, &["1,1.005", "2,-1.0049", "3,"]).unwrap().rows;
     assert_eq!(&rows["d"], &decimals(vec![Some(101), Some(-100), None], 5, 2));
     let error = read(&mut decoder, &["1,1000"]).err().unwrap().detail.unwrap();
-    assert!(error.contains("column d: 1000 is no DECIMAL(5, 2);"), "{error}");
+    assert!(error.contains("column d: 1000 is not a valid DECIMAL(5, 2);"), "{error}");
     assert!(json(fields, &[r#"{"d":1000}"#]).is_err());
 }
 
@@ -366,7 +369,7 @@ fn a_table_may_want_every_field() {
         [(r#"{"r":null}"#, "the field 'a' is missing"), (r#"{"a":1,"r":{}}"#, "column r: the field 'b' is missing")]
     {
         let error = read(&mut decoder, &[good, bad]).err().unwrap();
-        assert_eq!(error.message, "record 1 does not decode");
+        assert_eq!(error.message, "record 1 could not be decoded");
         assert_eq!(error.detail, Some(format!("{reason}; the record is {bad}")));
     }
     let both = options(&[("json.fail-on-missing-field", "true"), ("json.ignore-parse-errors", "true")]);
@@ -428,16 +431,20 @@ fn marks_of_csv_are_written_as_in_java() {
 fn malformed_csv_is_named() {
     let fields = vec![Field::new("id", DataType::Int64, false), Field::new("text", DataType::Utf8, true)];
     for (bad, reason) in [
-        ("1", "the record has 1 field, the table 2 columns"),
-        ("1,a,b", "the record has 3 fields, the table 2 columns"),
-        ("x,a", "column id: x is no BIGINT"),
-        ("1.5,a", "column id: 1.5 is no BIGINT"),
+        ("1", "the record has 1 field, but the table has 2 columns"),
+        ("1,a,b", "the record has 3 fields, but the table has 2 columns"),
+        ("x,a", "column id: x is not a valid BIGINT"),
+        ("1.5,a", "column id: 1.5 is not a valid BIGINT"),
         (",a", "column id: the column is NOT NULL"),
-        ("1,\"a", "a quote is missing: the record ends within a field"),
+        ("1,\"a", "a quote is missing: the record ends in the middle of a field"),
         ("1,\"a\" b", "text follows a closing quote"),
     ] {
         let error = read(&mut csv_decoder(fields.clone(), &[]), &["1,a", bad, "2,b"]).err().unwrap();
-        assert_eq!((error.code, error.message.as_str()), (Code::MalformedRecord, "record 1 does not decode"), "{bad}");
+        assert_eq!(
+            (error.code, error.message.as_str()),
+            (Code::MalformedRecord, "record 1 could not be decoded"),
+            "{bad}"
+        );
         assert_eq!(error.detail.unwrap(), format!("{reason}; the record is {bad}"));
         let rows = read(&mut csv_decoder(fields.clone(), &[CSV_IGNORES]), &["1,a", bad, "2,b"]).unwrap();
         // A short record is padded instead.
@@ -452,7 +459,7 @@ fn types_without_text_are_refused_by_column() {
     let error = json::decoder(&options(&[]), Arc::clone(&interval)).err().unwrap();
     assert_eq!(
         error.to_string(),
-        "UNSUPPORTED: format 'json' has no values of type INTERVAL DAY TO SECOND (column 'i')"
+        "UNSUPPORTED: format 'json' does not support type INTERVAL DAY TO SECOND (column 'i')"
     );
     let nested = schema(vec![Field::new("r", DataType::Struct(Fields::empty()), true)]);
     assert_eq!(

@@ -35,8 +35,9 @@ pub(super) fn column(key: &str, data_type: &DataType, items: &[Item<'_>], from: 
             Arc::new(StringArray::from_iter_values(of.map(|item| item.batch.timestamp_type().as_str())))
         }
         "leader-epoch" => Arc::new(of.map(|item| item.batch.leader_epoch()).collect::<Int32Array>()),
-        "headers" => headers(data_type, of)
-            .map_err(|error| Error::internal("headers make no map").with_detail(error.to_string()))?,
+        "headers" => headers(data_type, of).map_err(|error| {
+            Error::internal("could not convert record headers to a map").with_detail(error.to_string())
+        })?,
         _ => return Err(Error::invalid(format!("Kafka has no metadata column '{key}'"))),
     })
 }
@@ -47,10 +48,10 @@ fn headers<'a, 'b: 'a>(
     items: impl Iterator<Item = &'a Item<'b>>,
 ) -> Result<ArrayRef, ArrowError> {
     let DataType::Map(entry, is_sorted) = data_type else {
-        return Err(ArrowError::SchemaError(format!("headers are a map, not {data_type}")));
+        return Err(ArrowError::SchemaError(format!("headers must be a map, not {data_type}")));
     };
     let DataType::Struct(fields) = entry.data_type() else {
-        return Err(ArrowError::SchemaError("a map has entries".to_owned()));
+        return Err(ArrowError::SchemaError("map entries are not a struct".to_owned()));
     };
     let (mut names, mut values, mut lengths) = (StringBuilder::new(), BinaryBuilder::new(), Vec::new());
     for item in items {

@@ -24,7 +24,7 @@ use crate::Runtime;
 async fn pause(backoff: &mut Backoff, error: &Error) {
     let pause = backoff.failed();
     if backoff.is_news() {
-        warn!(%error, "Kafka does not answer, trying again");
+        warn!(%error, "Kafka is unavailable, retrying");
     }
     tokio::time::sleep(pause).await;
 }

@@ -192,7 +192,7 @@ impl Rows {
 
     /// The keys of these records, a row each.
     async fn keys(&mut self, items: &[Item<'_>], of: impl Iterator<Item = u32>) -> Result<RecordBatch> {
-        let Some(decoder) = &mut self.keys else { return Err(Error::internal("keys are not read here")) };
+        let Some(decoder) = &mut self.keys else { return Err(Error::internal("the source has no key decoder")) };
         let of: Vec<&Item<'_>> = of.map(|index| &items[index as usize]).collect();
         let keys: Vec<&[u8]> = of.iter().filter_map(|item| item.record.key).collect();
         let with_keys: Vec<&Item<'_>> = of.iter().copied().filter(|item| item.record.key.is_some()).collect();
@@ -225,7 +225,7 @@ fn nullable(schema: &SchemaRef) -> SchemaRef {
 }
 
 fn unfit(error: &ArrowError) -> Error {
-    Error::internal("keys and values do not fit together").with_detail(error.to_string())
+    Error::internal("could not combine key and value columns").with_detail(error.to_string())
 }
 
 type Ordered<'a> = (&'a RecordBatch, Vec<u32>);

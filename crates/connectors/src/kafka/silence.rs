@@ -81,8 +81,8 @@ impl Silence {
         info!(
             table,
             %partitions,
-            "nothing has come for a minute: event time waits for these partitions until they are idle, after \
-             'table.exec.source.idle-timeout', which is never by default"
+            "no records for a minute: these partitions hold back the watermark until \
+             'table.exec.source.idle-timeout' marks them idle, which is disabled by default"
         );
     }
 }

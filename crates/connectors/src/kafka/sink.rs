@@ -86,7 +86,10 @@ impl KafkaSink {
         let value_schema = Arc::new(context.schema.project(&values).map_err(failed)?);
         let topics = Topics::of(connector).map_err(|refusal| *refusal.error)?;
         if topics.only().is_none() && metadata("topic").is_none() {
-            let error = Error::invalid(format!("table {} has several topics, and no column says which", spec.table));
+            let error = Error::invalid(format!(
+                "table {} has several topics, but no column that selects the target topic",
+                spec.table
+            ));
             return Err(error.with_hint("Declare one: topic STRING METADATA."));
         }
         let to = Places { topics, is_fixed: connector.text(PARTITIONER) == Some("fixed"), subtask: context.subtask };
@@ -276,13 +279,14 @@ impl Places {
             return Ok(topic);
         }
         let Some(topics) = piece.topics.as_ref().filter(|topics| topics.is_valid(row)) else {
-            return Err(
-                Error::invalid("the metadata column 'topic' of a row is NULL").with_hint("It says where a row goes.")
-            );
+            return Err(Error::invalid("the metadata column 'topic' of a row is NULL")
+                .with_hint("This column selects the topic to which the row is written."));
         };
         let topic = topics.value(row);
         if known.insert(topic) && !self.topics.matcher()?(topic) {
-            return Err(Error::invalid(format!("a row is to go to topic '{topic}', which is none of the table's")));
+            return Err(Error::invalid(format!(
+                "the target topic '{topic}' of a row is not one of the table's topics"
+            )));
         }
         Ok(topic)
     }
@@ -376,7 +380,7 @@ impl Output for Sender {
 
     async fn write(&mut self, piece: Piece) -> Result<()> {
         let Some(mut producer) = self.producer.take() else {
-            return Err(Error::internal("rows came before the producer was open"));
+            return Err(Error::internal("rows arrived before the producer was open"));
         };
         if let Some(transactions) = &mut self.transactions {
             transactions.enter(&mut producer).await?;

@@ -144,7 +144,7 @@ impl Drop for Split {
 }
 
 fn signed(offset: u64) -> Result<i64> {
-    i64::try_from(offset).map_err(|_| Error::invalid(format!("{offset} is no offset of a Kafka topic")))
+    i64::try_from(offset).map_err(|_| Error::invalid(format!("{offset} is not a valid Kafka offset")))
 }
 
 impl KafkaSource {
@@ -184,7 +184,7 @@ impl KafkaSource {
             Delivery::Stalled(partition) | Delivery::Deleted(partition) => partition,
         };
         let Some(split) = self.splits.iter_mut().find(|split| split.partition == *partition) else {
-            return Err(Error::internal(format!("partition {partition} was not asked for")));
+            return Err(Error::internal(format!("partition {partition} was not requested")));
         };
         match delivery {
             _ if split.finished => {}

@@ -100,10 +100,9 @@ fn nested_field(kind: Kind, nested: &arrow_schema::Field) -> Result<Field> {
             field.data_type(),
             nested.data_type()
         ))),
-        None => Err(Error::invalid(format!("nexmark has no field '{}' there", nested.name())).with_hint(format!(
-            "The fields are {}.",
-            known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
-        ))),
+        None => Err(Error::invalid(format!("nexmark has no field '{}' in this ROW", nested.name())).with_hint(
+            format!("The fields are {}.", known.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")),
+        )),
     }
 }
 

@@ -55,7 +55,7 @@ impl Config {
             if (min..=max).contains(&value) {
                 return Ok(value);
             }
-            Err(Error::invalid(format!("option '{key}' must lie between {min} and {max}, not {value}")))
+            Err(Error::invalid(format!("option '{key}' must be between {min} and {max}, not {value}")))
         };
         let [persons, auctions, bids] =
             PROPORTIONS.map(|(option, default)| bounded(option, default, 0, PROPORTION_MAX));

@@ -410,5 +410,5 @@ fn texts(
     let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
     StringArray::try_new(offsets, Buffer::from_vec(bytes), nulls)
         .map(|array| Arc::new(array) as ArrayRef)
-        .map_err(|error| Error::internal("generated text is no text").with_detail(error.to_string()))
+        .map_err(|error| Error::internal("generated strings are invalid").with_detail(error.to_string()))
 }

@@ -28,17 +28,17 @@ static NEXMARK: Descriptor = Descriptor {
 };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::optional("events.num", OptionKind::Integer, "number of events; default 0: without end"),
-    OptionSpec::optional("first-event.rate", OptionKind::Integer, "events a second of event time; default 10000"),
+    OptionSpec::optional("events.num", OptionKind::Integer, "number of events; default 0: unbounded"),
+    OptionSpec::optional("first-event.rate", OptionKind::Integer, "events per second of event time; default 10000"),
     OptionSpec::optional(
         "next-event.rate",
         OptionKind::Integer,
-        "known to the public suite, where the rate may change; here it must equal first-event.rate",
+        "accepted for compatibility with the Nexmark suite, where the rate may vary; must equal first-event.rate",
     ),
     OptionSpec::optional(
         "emit.rate",
         OptionKind::Integer,
-        "events a second of real time over all splits; default 0: as fast as possible",
+        "events per second of wall-clock time across all splits; default 0: as fast as possible",
     ),
     OptionSpec::optional("seed", OptionKind::Integer, "event i is a pure function of (seed, i); default 0"),
     OptionSpec::optional(
@@ -49,7 +49,7 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(
         "splits",
         OptionKind::Integer,
-        "shares of the event sequence, fixed at job creation; default the parallelism",
+        "number of splits of the event sequence, fixed at job creation; default the parallelism",
     ),
     OptionSpec::optional("person.proportion", OptionKind::Integer, "default 1"),
     OptionSpec::optional("auction.proportion", OptionKind::Integer, "default 3"),

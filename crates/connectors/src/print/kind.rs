@@ -15,7 +15,11 @@ pub const IDENTIFIER: &str = "print-identifier";
 static PRINT: Descriptor = Descriptor {
     sink: true,
     partitions: Partitions::Ignored,
-    ..Descriptor::new("print", &[OptionSpec::optional(IDENTIFIER, OptionKind::Text, "put before every row")], &[])
+    ..Descriptor::new(
+        "print",
+        &[OptionSpec::optional(IDENTIFIER, OptionKind::Text, "a prefix printed before every row")],
+        &[],
+    )
 };
 
 impl Connector for Print {

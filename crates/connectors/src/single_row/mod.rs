@@ -41,10 +41,8 @@ impl Source for SingleRowSource {
             // The planner declares columns that may be null.
             let columns = self.schema.fields().iter().map(|field| new_null_array(field.data_type(), 1)).collect();
             let options = RecordBatchOptions::new().with_row_count(Some(1));
-            let rows =
-                RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(|error| {
-                    Error::internal("a row without values cannot be made").with_detail(error.to_string())
-                })?;
+            let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options)
+                .map_err(|error| Error::internal("could not create an empty row").with_detail(error.to_string()))?;
             return Ok(SourceEvent::Rows { split, rows, ops: None, next_offset: 1, event_time_max_ms: None });
         }
         if let Some(split) = self.splits.iter().position(|(_, told)| !told) {

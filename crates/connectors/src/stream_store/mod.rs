@@ -81,7 +81,7 @@ fn places(stream: &StreamName, schema: &Schema, wanted: &Schema) -> Result<Vec<u
                 .with_detail(format!("Its columns are {}.", names.join(", ")))
         })?;
         if found.data_type() != field.data_type() {
-            return Err(Error::invalid(format!("column '{}' of stream {stream} has another type", field.name()))
+            return Err(Error::invalid(format!("column '{}' of stream {stream} has a different type", field.name()))
                 .with_detail(format!("It is {}; the table declares {}.", found.data_type(), field.data_type())));
         }
         Ok(index)

@@ -81,14 +81,14 @@ impl StreamSink {
                         "metadata column '{other}' of '{}' cannot be written",
                         spec.table
                     ))
-                    .with_hint("Declare it VIRTUAL, or leave it out of the sink table."));
+                    .with_hint("Declare it VIRTUAL, or remove it from the sink table."));
                 }
             }
         }
         let layout = Layout::new(&context.schema, &spec.metadata);
         let keys = match (spec.connector.text("key.fields"), key_column) {
             (Some(_), Some(_)) => {
-                return Err(Error::invalid("option 'key.fields' and metadata column 'key' both give the key"));
+                return Err(Error::invalid("option 'key.fields' and metadata column 'key' are mutually exclusive"));
             }
             (Some(names), None) => {
                 names.split(';').map(|name| key_field(&context.schema, name)).collect::<Result<_>>()?
@@ -241,11 +241,8 @@ impl Appender {
             let theirs = arrow_schema(&info)?;
             let places = places(&self.stream, &theirs, &self.schema)?;
             if places.iter().copied().ne(0..theirs.fields().len()) {
-                return Err(Error::invalid(format!(
-                    "the columns of stream {} are not those of the table",
-                    self.stream
-                ))
-                .with_hint("A sink table has all columns of a stream of Arrow rows, in its order."));
+                return Err(Error::invalid(format!("the columns of stream {} do not match the table", self.stream))
+                    .with_hint("A sink table must declare all columns of an Arrow stream, in the same order."));
             }
         }
         let options = ProducerOptions {
@@ -347,7 +344,7 @@ impl Output for Appender {
 
     async fn write(&mut self, piece: Piece) -> Result<()> {
         let Some(mut opened) = self.open.take() else {
-            return Err(Error::internal("rows came before the producer was open"));
+            return Err(Error::internal("rows arrived before the producer was open"));
         };
         if let Some(transactions) = &mut opened.transactions {
             transactions.enter(&mut opened.producer).await?;

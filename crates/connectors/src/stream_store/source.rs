@@ -174,7 +174,7 @@ impl StreamSource {
             Arrived::Step(Step::Block(block)) => {
                 let partition = self.partitions.iter_mut().find(|partition| partition.id == block.partition);
                 let Some(partition) = partition else {
-                    return Err(Error::internal(format!("partition {} was not asked for", block.partition)));
+                    return Err(Error::internal(format!("partition {} was not requested", block.partition)));
                 };
                 self.queued_bytes += block.block.payload().len();
                 partition.caught_up = block.next_offset() >= block.end;
@@ -241,7 +241,7 @@ impl StreamSource {
                 let rows = self.layout.assemble(&decoded.rows, |key, _| metadata(key, id, first, &records, from))?;
                 (values.len(), (rows, decoded.ops))
             }
-            Decoder::Arrow(None) => return Err(Error::internal("rows came before their schema")),
+            Decoder::Arrow(None) => return Err(Error::internal("rows arrived before their schema")),
             Decoder::Arrow(Some((schema, places))) => {
                 let rows = gather_rows(&mut partition.queue, self.batch_size.rows(), schema, places)?;
                 let count = rows.num_rows();
@@ -328,7 +328,7 @@ fn gather_rows(queue: &mut VecDeque<Queued>, max: usize, schema: &SchemaRef, pla
     match batches.as_slice() {
         [only] => Ok(only.clone()),
         [first, ..] => concat_batches(&first.schema(), &batches)
-            .map_err(|error| Error::internal("blocks of rows do not fit together").with_detail(error.to_string())),
+            .map_err(|error| Error::internal("could not concatenate blocks of rows").with_detail(error.to_string())),
         [] => Err(Error::internal("a partition without blocks has no rows")),
     }
 }
@@ -373,10 +373,10 @@ fn metadata(
                     let offset = first + *index as u64;
                     Error::new(
                         Code::MalformedRecord,
-                        format!("the key at offset {offset} of partition {partition} is not text"),
+                        format!("the key at offset {offset} of partition {partition} is not valid UTF-8"),
                     )
                     .with_detail(error.to_string())
-                    .with_hint("Leave the metadata column 'key' out of the table.")
+                    .with_hint("Remove the metadata column 'key' from the table.")
                 })
             };
             Arc::new(indices.iter().map(text).collect::<Result<StringArray>>()?)
@@ -428,8 +428,8 @@ async fn read(
 fn with_hint(error: Error, stream: &StreamName) -> Error {
     match error.code {
         Code::OffsetTruncated => error.with_hint(format!(
-            "Records that the job has not read yet were truncated from {stream}. Start the job from a newer snapshot, or \
-             anew with 'scan.startup.mode' = 'earliest'."
+            "Records that the job has not read yet were truncated from {stream}. Start the job from a newer \
+             snapshot, or from scratch with 'scan.startup.mode' = 'earliest'."
         )),
         Code::NotFound => error.with_hint(format!("Create it with `weir stream create {stream}`.")),
         _ => error,

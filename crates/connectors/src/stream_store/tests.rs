@@ -216,7 +216,7 @@ async fn malformed_records_are_named_by_partition_and_offset() {
     let mut splits = store.splits(&stream()).await;
     splits[0].offset = 1;
     let error = table(&store, &[]).read(splits, 100).await.unwrap_err();
-    let message = "the record at offset 2 of partition 0 of test/events does not decode";
+    let message = "the record at offset 2 of partition 0 of test/events could not be decoded";
     assert_eq!((error.code, error.message.as_str()), (Code::MalformedRecord, message));
     store.stop().await;
 }
@@ -373,7 +373,7 @@ async fn arrow_rows_are_stored_by_column_and_read_with_projection() {
     let mut wrong = table.clone();
     wrong.schema = Arc::new(Schema::new(vec![Field::new("s", DataType::Int64, true)]));
     let error = wrong.read(splits, 100).await.unwrap_err();
-    assert_eq!(error.message, "column 's' of stream test/events has another type");
+    assert_eq!(error.message, "column 's' of stream test/events has a different type");
     store.stop().await;
 }
 

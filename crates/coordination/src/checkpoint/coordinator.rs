@@ -86,7 +86,7 @@ impl Coordinator {
         match event {
             Event::Resuming => self.resuming = true,
             Event::FoundQueued(reservation) => {
-                let error = Error::unavailable("the JobManager ended while the snapshot waited for its turn");
+                let error = Error::unavailable("the JobManager stopped while the snapshot was queued");
                 let flight = self.in_flight.insert(InFlight::found(reservation, Phase::Queued));
                 flight.abort(error, &mut out);
             }
@@ -297,8 +297,11 @@ impl Coordinator {
             _ if self.stopped => Some(not_running(&self.job, None)),
             _ if self.drained => Some(drained(&self.job)),
             _ if self.queue.len() >= QUEUE_MAX => Some(
-                Error::new(Code::ResourceExhausted, format!("{QUEUE_MAX} snapshots of job {} wait already", self.job))
-                    .with_hint("Wait for them; `weir snapshots list` shows how far they are."),
+                Error::new(
+                    Code::ResourceExhausted,
+                    format!("{QUEUE_MAX} snapshots of job {} are already queued", self.job),
+                )
+                .with_hint("Wait for them; `weir snapshots list` shows their progress."),
             ),
             _ => None,
         };
@@ -455,7 +458,7 @@ impl Coordinator {
             }
             // Where another snapshot's manifest is, there is none of ours, and none can come.
             Ok(None) | Err(_) => {
-                flight.abort(Error::unavailable("the JobManager ended while the snapshot was in flight"), out);
+                flight.abort(Error::unavailable("the JobManager stopped while the snapshot was in flight"), out);
             }
         }
     }

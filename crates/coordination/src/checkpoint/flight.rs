@@ -158,7 +158,7 @@ impl InFlight {
             Phase::Queued => {
                 let Reservation { kind, snapshot, triggered_at_ms, .. } = &self.reservation;
                 let waited_ms = now.0.saturating_sub(*triggered_at_ms);
-                let message = format!("{kind} {snapshot} has waited for its turn for {waited_ms} ms");
+                let message = format!("{kind} {snapshot} has been queued for {waited_ms} ms");
                 self.abort(Error::new(Code::Timeout, message), out);
             }
             Phase::StartingGroups => {
@@ -181,7 +181,7 @@ impl InFlight {
         let Reservation { request, trigger: Trigger::Import, .. } = &self.reservation else { return None };
         let directory = request.as_ref()?.directory.as_ref()?;
         let error = Error::new(Code::Timeout, format!("the import of {directory} took too long"));
-        Some(error.with_hint("Import it again with a later --timeout."))
+        Some(error.with_hint("Import it again with a longer --timeout."))
     }
 
     fn too_late(&self, now: Millis, how_far: impl Into<String>) -> Error {

@@ -38,13 +38,13 @@ impl Waiting {
 /// Why no snapshot is taken of a job any more that has read everything.
 pub(super) fn drained(job: &JobId) -> Error {
     Error::new(Code::FailedPrecondition, format!("all sources of job {job} have finished"))
-        .with_hint("The job is about to finish by itself: there is nothing to resume from.")
+        .with_hint("The job is about to finish, so there is nothing to resume from.")
 }
 
 /// What a user is told whose time was up before the snapshot's turn came.
 pub(super) fn overdue(job: &JobId) -> Error {
-    Error::new(Code::Timeout, format!("the time was up before other snapshots of job {job} had ended"))
-        .with_hint("`weir snapshots list` shows how far they are; a later --timeout waits longer.")
+    Error::new(Code::Timeout, format!("timed out waiting for other snapshots of job {job}"))
+        .with_hint("`weir snapshots list` shows their progress; increase --timeout to wait longer.")
 }
 
 /// Why no snapshot is taken of a job without an attempt, and what ended the last one.
@@ -52,6 +52,6 @@ pub(super) fn not_running(job: &JobId, cause: Option<&Error>) -> Error {
     let error = Error::new(Code::FailedPrecondition, format!("job {job} is not running"));
     match cause {
         Some(cause) => error.with_detail(cause.to_string()),
-        None => error.with_hint("Snapshots are taken of running jobs; `weir list` shows the state of each."),
+        None => error.with_hint("Snapshots require a running job; `weir list` shows the state of each job."),
     }
 }

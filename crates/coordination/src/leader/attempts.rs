@@ -34,7 +34,7 @@ impl Core {
                     }
                 }
                 Action::RetainSubtasks(job, attempt, subtasks, task_managers) => {
-                    tracing::info!(%job, %attempt, subtasks = subtasks.len(), "subtasks run on that have nothing to do with it");
+                    tracing::info!(%job, %attempt, subtasks = subtasks.len(), "unaffected subtasks keep running");
                     self.retain(turn, &job, attempt, &subtasks, task_managers);
                 }
                 Action::FinishAttempt(job, attempt) => {
@@ -47,7 +47,7 @@ impl Core {
                 Action::ChangeJob(job, change, failure) => self.change_job(turn, job, change, failure),
                 Action::Grow(job, attempt) => self.grow(turn, &job, attempt),
                 Action::Adopted(job, attempt) => {
-                    tracing::info!(%job, %attempt, "attempt goes on under this job manager");
+                    tracing::info!(%job, %attempt, "attempt continues under this job manager");
                     turn.touch(&job);
                 }
                 Action::AttemptRunning(job, attempt) => self.attempt_running(turn, &job, attempt),

@@ -158,18 +158,18 @@ impl Core {
                     splits.extend(new);
                     if left > 0 && table.unread.is_none() {
                         tracing::error!(%job, table = source.table, left,
-                            "a table has more splits than a job can read: what is left is not read");
+                            "a table has more splits than a job can read: the remaining splits are not read");
                     }
                     table.unread = (left > 0).then(|| {
-                        let most = format!("a job reads {SPLITS_MAX} files or partitions of a table at most");
-                        format!("what is new in table {}: {most}, and {left} are left", source.table)
+                        let most = format!("a job reads at most {SPLITS_MAX} files or partitions of a table");
+                        format!("new splits of table {}: {most}, and {left} remain unread", source.table)
                     });
                 }
                 Err(error) => {
-                    table.unread = Some(format!("what is new in table {}: {}", source.table, error.message));
+                    table.unread = Some(format!("new splits of table {}: {}", source.table, error.message));
                     table.backoff.failed();
                     if table.backoff.is_news() {
-                        tracing::warn!(%job, table = source.table, code = %error.code, %error, "could not look for new splits");
+                        tracing::warn!(%job, table = source.table, code = %error.code, %error, "could not discover new splits");
                     }
                 }
             }
@@ -195,7 +195,7 @@ impl Core {
             live.discovery.stage = Stage::Waiting;
         }
         if let Err(error) = reply {
-            tracing::info!(%job, %attempt, %error, "new splits are looked for again");
+            tracing::info!(%job, %attempt, %error, "split discovery will be retried");
             return self.start_pending(turn, job);
         }
         turn.reach("splits.committed");

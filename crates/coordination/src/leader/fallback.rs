@@ -63,9 +63,9 @@ fn log_start(job: &JobId, attempt: Attempt, point: Option<&RecoveryPoint>) {
     }
     for PassedOver { snapshot: passed, reason } in passed_over {
         let to = snapshot.as_ref().map_or(directory.as_str(), SnapshotId::as_str);
-        tracing::warn!(%job, %attempt, snapshot = passed, reason, to, "passed over: the job falls back");
+        tracing::warn!(%job, %attempt, snapshot = passed, reason, to, "snapshot skipped: the job falls back");
         if let Some(snapshot) = snapshot {
-            tracing::warn!(%job, %attempt, %snapshot, instead_of = passed, reason, "the job falls back to it");
+            tracing::warn!(%job, %attempt, %snapshot, instead_of = passed, reason, "the job falls back to this snapshot");
         }
     }
     if !passed_over.is_empty() {
@@ -114,7 +114,7 @@ impl Core {
             return;
         }
         let Some(entry) = turn.entry(&snapshot).filter(|_| live.start.suspected.is_none()) else { return };
-        tracing::warn!(%job, %attempt, %snapshot, code = %error.code, %error, "could not be read; looking at it");
+        tracing::warn!(%job, %attempt, %snapshot, code = %error.code, %error, "could not read the snapshot; verifying it");
         live.start.suspected = Some(snapshot);
         let (entry, operator) = (Box::new(entry.clone()), operator.clone());
         turn.act(Effect::Examine { job: job.clone(), entry, operator });
@@ -131,12 +131,12 @@ impl Core {
         match found {
             Ok(Some(error)) => return self.mark_damaged(turn, job, damaged(snapshot, error)),
             Ok(None) => {
-                tracing::warn!(%job, %snapshot, "what a TaskManager could not read is whole as seen from here");
+                tracing::warn!(%job, %snapshot, "a TaskManager could not read the snapshot, but the JobManager finds it intact");
                 if let Some(live) = self.jobs.get_mut(job) {
                     live.start.unconfirmed += 1;
                 }
             }
-            Err(error) => tracing::warn!(%job, %snapshot, code = %error.code, %error, "could not be looked at"),
+            Err(error) => tracing::warn!(%job, %snapshot, code = %error.code, %error, "could not verify the snapshot"),
         }
         self.clear(turn, job);
     }
@@ -160,7 +160,7 @@ impl Core {
 
     pub(super) fn on_marked_damaged(&mut self, turn: &mut Turn<'_>, job: &JobId, reply: Reply) {
         if let Err(error) = reply {
-            tracing::warn!(%job, code = %error.code, %error, "a change no longer applied");
+            tracing::warn!(%job, code = %error.code, %error, "a metadata change was no longer applicable");
         }
         self.clear(turn, job);
     }

@@ -140,7 +140,7 @@ impl Grants {
         request: GrantRequest,
     ) -> bool {
         let GrantRequest { subtask, snapshot, bytes: wanted, needed } = request;
-        tracing::debug!(%subtask, %snapshot, needed, wanted, "asks for bytes");
+        tracing::debug!(%subtask, %snapshot, needed, wanted, "subtask requests a byte grant");
         let is_of = |entry: &SnapshotEntry| entry.attempt == subtask.attempt && entry.job == subtask.job;
         let is_known = turn.entry(&snapshot).is_some_and(is_of);
         let Some(account) = self.accounts.get_mut(&snapshot).filter(|_| is_known) else { return false };

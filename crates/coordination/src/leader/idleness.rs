@@ -49,9 +49,9 @@ impl Core {
             return;
         }
         if is_idle {
-            tracing::info!(%job, interval_ms, "nothing happens to the job: its checkpoints are taken less often");
+            tracing::info!(%job, interval_ms, "the job is idle: its checkpoints are taken less often");
         } else {
-            tracing::info!(%job, "the job's checkpoints are taken at its own interval again");
+            tracing::info!(%job, "the job's checkpoints are taken at the configured interval again");
         }
         self.coordinate(turn, job, checkpoint::Event::Idle(is_idle.then_some(interval_ms)));
     }

@@ -131,7 +131,7 @@ impl Core {
 
     /// There is room for subtasks that a job lacks: it is restarted with them once there is a checkpoint.
     pub(super) fn grow(&mut self, turn: &mut Turn<'_>, job: &JobId, attempt: Attempt) {
-        tracing::info!(%job, %attempt, "there are slots for more of its subtasks: taking a checkpoint first");
+        tracing::info!(%job, %attempt, "slots are available to scale up the job: taking a checkpoint first");
         let Ok(id) = RequestId::new(format!("grow-{}", self.names.next())) else { return };
         self.awaited.insert(id.clone(), Awaited::Grow(job.clone(), attempt));
         self.request(turn, job, id, SnapshotKind::Checkpoint, Trigger::Rescale);
@@ -173,7 +173,7 @@ impl Core {
                 self.schedule(turn, scheduler::Event::Grow(job, attempt));
             }
             Err(error) => {
-                tracing::warn!(%job, code = %error.code, %error, "no checkpoint, and therefore no more subtasks yet");
+                tracing::warn!(%job, code = %error.code, %error, "scale-up postponed: could not take a checkpoint");
                 self.schedule(turn, scheduler::Event::NotGrown(job, attempt));
             }
         }

@@ -34,7 +34,7 @@ pub(super) fn step(job: &JobId, event: &Event, is_news: bool) {
             tracing::debug!(%job, %snapshot, step = "reader groups", "reader groups have started their checkpoints");
         }
         Event::GroupsStarted(snapshot, Err(error)) => {
-            tracing::warn!(%job, %snapshot, code = %error.code, %error, "reader groups refused");
+            tracing::warn!(%job, %snapshot, code = %error.code, %error, "could not start the checkpoints of the reader groups");
         }
         Event::Published(snapshot, Ok(())) => {
             tracing::debug!(%job, %snapshot, step = "published", "manifest published");
@@ -44,17 +44,17 @@ pub(super) fn step(job: &JobId, event: &Event, is_news: bool) {
         }
         Event::Marked(snapshot, Ok(Marked::Aborted)) => tracing::debug!(%job, %snapshot, "abort marker written"),
         Event::Marked(snapshot, Ok(Marked::Published)) => {
-            tracing::info!(%job, %snapshot, "the manifest is there: completing instead of aborting");
+            tracing::info!(%job, %snapshot, "the manifest exists: completing instead of aborting");
         }
         Event::Marked(snapshot, Err(error)) => {
             tracing::warn!(%job, %snapshot, code = %error.code, %error, "could not write the abort marker");
         }
         Event::Settled(snapshot, Ok(Some(_))) => {
-            tracing::info!(%job, %snapshot, "completing a snapshot whose manifest is there");
+            tracing::info!(%job, %snapshot, "completing a snapshot whose manifest exists");
         }
         Event::Settled(snapshot, Err(error)) if error.code != Code::AlreadyExists => {
             tracing::warn!(%job, %snapshot, code = %error.code, %error,
-                "it is not known whether a snapshot that an earlier JobManager left is complete");
+                "could not determine whether a snapshot left by an earlier JobManager is complete");
         }
         Event::Completed(snapshot, Err(error)) => {
             tracing::warn!(%job, %snapshot, code = %error.code, %error, "completion refused");

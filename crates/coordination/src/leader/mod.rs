@@ -292,7 +292,7 @@ impl Core {
     fn on_changed(&mut self, turn: &mut Turn<'_>, reply: Reply) {
         match reply {
             Ok(applied) => self.after_change(turn, applied),
-            Err(error) => tracing::warn!(code = %error.code, %error, "a change no longer applied"),
+            Err(error) => tracing::warn!(code = %error.code, %error, "a metadata change was no longer applicable"),
         }
     }
 

@@ -66,7 +66,7 @@ impl Core {
     }
 
     pub(super) fn on_kept(&mut self, turn: &mut Turn<'_>, snapshot: &SnapshotId) {
-        tracing::debug!(%snapshot, step = "positions kept", "reader groups and pins have followed");
+        tracing::debug!(%snapshot, step = "positions kept", "reader groups and pins updated");
         turn.reach("snapshot.kept");
         self.keeping.remove(snapshot);
         self.remove_snapshot(turn, snapshot);
@@ -166,7 +166,7 @@ impl Core {
 
     pub(super) fn on_released(&mut self, turn: &mut Turn<'_>, job: &JobId, reply: &Reply) {
         if let Err(error) = reply {
-            tracing::warn!(%job, code = %error.code, %error, "deleted files are still charged");
+            tracing::warn!(%job, code = %error.code, %error, "deleted files still count against the quota");
         }
         self.retry_queue.end(&RetryTask::Release(job.clone()));
         self.release_files(turn, job);

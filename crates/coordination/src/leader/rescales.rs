@@ -75,7 +75,7 @@ impl Core {
         if state != Some(JobState::Running) {
             let state = state.map(JobState::as_str).unwrap_or_default();
             return Err(Error::new(Code::FailedPrecondition, format!("job {job} is {state}, not RUNNING")).with_hint(
-                "A job is rescaled while it runs; one that has ended can be run again at any parallelism.",
+                "Only a running job can be rescaled; a job that has ended can be run again at any parallelism.",
             ));
         }
         if let Some(awaited) = self.scheduler.waiting_for(turn.now.clock, job).first() {
@@ -84,13 +84,13 @@ impl Core {
                 .with_hint("Try again in a moment."));
         }
         if self.awaited.values().any(|awaited| matches!(awaited, Awaited::Rescale(other) if other.job == *job)) {
-            return Err(Error::new(Code::FailedPrecondition, format!("job {job} is being rescaled already")));
+            return Err(Error::new(Code::FailedPrecondition, format!("job {job} is already being rescaled")));
         }
         let graph = &turn.state.job(job)?.graph;
         let (current, least) = (graph.options.parallelism, graph.options.parallelism_min);
         if let Some(least) = least.filter(|least| to < *least) {
-            return Err(Error::invalid(format!("job {job} is to have at least {least} subtasks"))
-                .with_hint("Its option 'parallelism.min' says so."));
+            return Err(Error::invalid(format!("job {job} requires a parallelism of at least {least}"))
+                .with_hint("The minimum is set by the job's option 'parallelism.min'."));
         }
         let slots = self.scheduler.slots_within_reach(job);
         // With a minimum it takes what is there, if that is more than it has.
@@ -101,8 +101,10 @@ impl Core {
                 Code::ResourceExhausted,
                 format!("job {job} needs {needed} slots at parallelism {to}"),
             )
-            .with_detail(format!("its own and the free ones are {slots}"))
-            .with_hint("Start TaskManagers first; a job that was run with --min-parallelism takes what is there."));
+            .with_detail(format!("available slots, including the job's own: {slots}"))
+            .with_hint(
+                "Start more TaskManagers first; a job submitted with --min-parallelism uses the available slots.",
+            ));
         }
         Ok(current)
     }
@@ -122,8 +124,11 @@ impl Core {
             // Its end will be heard of.
             Ok(Some((SnapshotState::Queued | SnapshotState::InProgress, _))) => return,
             Ok(entry) => Err(entry.and_then(|(_, entry)| entry.failure.clone()).unwrap_or_else(|| {
-                Error::new(Code::FailedPrecondition, "the checkpoint of an earlier try is gone")
-                    .with_hint("Ask again under another request id.")
+                Error::new(
+                    Code::FailedPrecondition,
+                    "the checkpoint taken for an earlier try of this request no longer exists",
+                )
+                .with_hint("Retry with a different request id.")
             })),
         };
         self.answer(turn, id, result);

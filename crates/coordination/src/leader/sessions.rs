@@ -79,13 +79,13 @@ impl Core {
         let Registration { task_manager, data_address, slots, process_id, release, running: mut statuses, .. } =
             registration;
         // It may have noticed before this JobManager does that the last session is over.
-        self.close_session(turn, &task_manager, None, "it registers again");
+        self.close_session(turn, &task_manager, None, "it is registering again");
         self.sessions.away.remove(&task_manager);
         tracing::info!(%task_manager, slots, process_id, data_address, running = statuses.len(), "task manager registered");
         let of_other_release = release != RELEASE;
         if of_other_release {
             tracing::warn!(%task_manager, release = called(&release), own = RELEASE,
-                "a task manager of another release finishes what it runs, and gets no new subtasks");
+                "a task manager runs a different release: it finishes its running subtasks and gets no new ones");
         }
         self.sessions.open.insert(task_manager.clone(), session);
         self.sessions.liveness.watch(turn.now.clock, task_manager.clone());
@@ -118,7 +118,7 @@ impl Core {
     ) {
         let is_meant = |open: &SessionId| session.is_none_or(|session| session == *open);
         let Some(session) = self.sessions.open.get(id).copied().filter(is_meant) else { return };
-        tracing::info!(task_manager = %id, reason, "session with a task manager is over");
+        tracing::info!(task_manager = %id, reason, "session with a task manager ended");
         self.sessions.open.remove(id);
         self.sessions.away.insert(id.clone(), (session, reason.to_owned()));
         turn.act(Effect::SessionOver { task_manager: id.clone(), session, is_lost: false });
@@ -133,7 +133,7 @@ impl Core {
     /// Gives up the snapshot of a job whose barriers a TaskManager may not hear of, or whose answers may be lost.
     pub(super) fn interrupt(&mut self, turn: &mut Turn<'_>, job: &JobId, away: &TaskManagerId) {
         let error = Error::unavailable(format!("the connection to TaskManager {away} broke during the snapshot"));
-        let error = error.with_hint("The job goes on; take another one.");
+        let error = error.with_hint("The job keeps running; take another snapshot.");
         self.coordinate(turn, job, checkpoint::Event::Interrupted(error));
     }
 

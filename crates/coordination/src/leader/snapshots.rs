@@ -133,7 +133,7 @@ impl Core {
     pub(super) fn on_reserved(&mut self, turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId, reply: Reply) {
         match reply_about(&snapshot, reply) {
             Ok(Applied { queued: true, .. }) => {
-                tracing::info!(%job, %snapshot, step = "queued", "waiting for a place");
+                tracing::info!(%job, %snapshot, step = "queued", "waiting in the snapshot queue");
                 self.coordinate(turn, job, Step::Queued(snapshot));
             }
             Ok(_) => self.begin(turn, job, snapshot),
@@ -159,7 +159,7 @@ impl Core {
             return self.coordinate(turn, job, Step::Reserved(snapshot, Ok(())));
         }
         for evicted in &evicted {
-            tracing::info!(%job, %snapshot, %evicted, "a savepoint makes room for another one");
+            tracing::info!(%job, %snapshot, %evicted, "evicting a savepoint to free quota for another");
         }
         self.evictions.wait(job.clone(), snapshot.clone(), &evicted);
         self.coordinate(turn, job, Step::Queued(snapshot));
@@ -306,7 +306,7 @@ fn publish(turn: &mut Turn<'_>, job: &JobId, snapshot: &SnapshotId, mut contents
 
 /// Why a manifest is not written although everything for it is there.
 fn too_late() -> Error {
-    Error::new(Code::Timeout, "the snapshot's time was up before its manifest could be written")
+    Error::new(Code::Timeout, "the snapshot timed out before its manifest could be written")
 }
 
 /// The reply to a command about a snapshot. Where its request id was used for something else, the log has answered with what came
@@ -314,7 +314,8 @@ fn too_late() -> Error {
 fn reply_about(snapshot: &SnapshotId, reply: Reply) -> Reply {
     let is_meant = |applied: &Applied| applied.snapshot.as_ref() == Some(snapshot);
     if reply.as_ref().is_ok_and(|applied| !is_meant(applied)) {
-        return Err(Error::invalid("the request id was used for something else").with_hint("Ask again under another."));
+        return Err(Error::invalid("the request id was already used for a different request")
+            .with_hint("Retry with a different request id."));
     }
     reply
 }

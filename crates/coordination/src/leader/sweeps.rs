@@ -102,7 +102,7 @@ impl Core {
         }
         let unconfirmed = std::mem::take(&mut sweep.writers);
         for task_manager in &unconfirmed {
-            tracing::warn!(%snapshot, %task_manager, "sweeping a snapshot that this task manager has not let go of");
+            tracing::warn!(%snapshot, %task_manager, "sweeping a snapshot that this task manager has not released");
         }
         turn.act(Effect::Sweep { entry: Box::new(sweep.entry.clone()), unconfirmed });
     }

@@ -394,10 +394,10 @@ fn a_job_says_what_is_new_in_its_tables_and_not_read() {
         cluster.tell(Event::SplitsFound { job: id.clone(), attempt: Attempt(1), found });
         cluster.core.unread(&id)
     };
-    assert_eq!(unread_after(Err(weir_types::Error::unavailable("away"))), ["what is new in table t: away"]);
+    assert_eq!(unread_after(Err(weir_types::Error::unavailable("away"))), ["new splits of table t: away"]);
     assert_eq!(unread_after(Ok(vec![split("a")])), [""; 0]);
     // It has one already.
     let many = (0..=weir_types::splits::SPLITS_MAX).map(|number| split(&format!("b{number}"))).collect();
-    let most = "what is new in table t: a job reads 4096 files or partitions of a table at most, and 2 are left";
+    let most = "new splits of table t: a job reads at most 4096 files or partitions of a table, and 2 remain unread";
     assert_eq!(unread_after(Ok(many)), [most]);
 }

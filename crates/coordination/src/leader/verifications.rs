@@ -44,7 +44,7 @@ impl Core {
                 Some(Error::new(Code::FailedPrecondition, what))
             }
             Some(_) if waiting.len() >= VERIFYING_MAX => {
-                let error = format!("{VERIFYING_MAX} snapshots are being verified already");
+                let error = format!("{VERIFYING_MAX} snapshots are already being verified");
                 Some(Error::new(Code::ResourceExhausted, error).with_hint("Try again in a moment."))
             }
             Some(_) => None,
@@ -65,7 +65,7 @@ impl Core {
                 return turn.act(Effect::Verify(Box::new(entry.clone())));
             }
             self.verifications.0.pop_front();
-            let gone = Error::not_found(format!("snapshot {snapshot} was deleted meanwhile"));
+            let gone = Error::not_found(format!("snapshot {snapshot} was deleted during verification"));
             turn.act(Effect::VerificationEnded(snapshot, Err(gone)));
         }
     }

@@ -68,15 +68,15 @@ impl Access {
             Ok((known, first)) if *known == hash && (&first.user, &first.rights) == (&token.user, &token.rights) => {
                 return Ok(());
             }
-            Ok(_) => return Err(Error::new(Code::AlreadyExists, format!("token {} exists already", hash.id()))),
+            Ok(_) => return Err(Error::new(Code::AlreadyExists, format!("token {} already exists", hash.id()))),
             Err(_) => {}
         }
         if self.tokens.len() >= TOKENS_MAX {
             let spent = self.tokens.iter().filter(|(_, token)| !token.is_good(now));
             let oldest = spent.min_by_key(|(_, token)| token.created_at).map(|(hash, _)| hash.clone());
             self.tokens.remove(&oldest.ok_or_else(|| {
-                Error::new(Code::ResourceExhausted, format!("the cluster has {TOKENS_MAX} tokens already"))
-                    .with_hint("Revoke those that nobody needs.")
+                Error::new(Code::ResourceExhausted, format!("the cluster already has {TOKENS_MAX} tokens"))
+                    .with_hint("Revoke unused tokens.")
             })?);
         }
         self.tokens.insert(hash, token);

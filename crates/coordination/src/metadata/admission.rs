@@ -91,7 +91,7 @@ impl State {
                 let facts = QuotaExceeded { level, dimension, limit: 0, used: 0, requested: 1 };
                 return Err(facts
                     .into_error()
-                    .with_hint("Raise the limit with `weir quota set`: none may be taken now."));
+                    .with_hint("Raise the limit with `weir quota set`: the current limit allows no snapshots."));
             }
             match entry.kind {
                 SnapshotKind::Savepoint => self.check_savepoint(now, entry.trigger, &level, &limits)?,
@@ -234,7 +234,8 @@ impl State {
         check(level, QuotaDimension::Bytes, Some(limit.saturating_sub(reserve)), used, requested).map_err(|error| {
             let error = match (&error.detail, reserve) {
                 (Some(detail), 1..) => {
-                    let detail = format!("{detail}: {limit} less {reserve} that running jobs need for a checkpoint");
+                    let detail =
+                        format!("{detail}: {limit} minus {reserve} reserved for the checkpoints of running jobs");
                     error.with_detail(detail)
                 }
                 _ => error,
@@ -275,7 +276,7 @@ impl State {
             ));
         }
         error.with_hint(format!(
-            "Delete what is no longer needed with `weir snapshots delete`, for example {}.",
+            "Delete unneeded snapshots with `weir snapshots delete`, for example {}.",
             named.join(", ")
         ))
     }

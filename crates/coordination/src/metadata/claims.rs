@@ -162,13 +162,13 @@ impl State {
             return Ok(());
         }
         if let Some(job) = self.claimant(entry) {
-            return Err(refused(format!("snapshot {id} is claimed already"))
+            return Err(refused(format!("snapshot {id} is already claimed"))
                 .with_detail(format!("job {} owns it", job.id))
                 .with_hint("Restore with --claim-mode no-claim, or from another snapshot."));
         }
         let own_runs = self.jobs.get(&entry.job).is_some_and(|job| !job.state.is_terminal());
         if entry.kind == SnapshotKind::Checkpoint && own_runs {
-            return Err(refused(format!("{id} is a checkpoint of a job that runs, and cannot be claimed"))
+            return Err(refused(format!("{id} is a checkpoint of a running job and cannot be claimed"))
                 .with_detail(format!("job {} owns it", entry.job))
                 .with_hint("Restore with --claim-mode no-claim, or end that job first."));
         }
@@ -180,7 +180,7 @@ impl State {
         }
         if entry.annotations.pinned {
             return Err(refused(format!("snapshot {id} is pinned, and cannot be claimed"))
-                .with_hint(format!("`weir snapshots unpin {id}` lets go of it.")));
+                .with_hint(format!("Unpin it with `weir snapshots unpin {id}`.")));
         }
         Ok(())
     }

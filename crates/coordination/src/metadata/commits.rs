@@ -243,7 +243,7 @@ impl State {
     pub(super) fn detach_output(&mut self, now: Millis, job: &JobId) -> Reply {
         let record = self.jobs.get_mut(job).ok_or_else(|| no_job(job.as_str()))?;
         if record.state.is_terminal() {
-            return Err(Error::new(Code::FailedPrecondition, format!("job {job} is {} already", record.state)));
+            return Err(Error::new(Code::FailedPrecondition, format!("job {job} is already {}", record.state)));
         }
         record.output.is_detached = true;
         match record.output.ending.take() {

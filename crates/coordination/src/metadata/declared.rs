@@ -82,7 +82,7 @@ impl Declared {
         let mut known = ObjectKind::ALL.into_iter().filter(|other| kind.shares_names_with(*other));
         match known.find(|other| self.0.contains_key(&at(*other, name))) {
             Some(taken) if is_new => {
-                return Err(Error::new(Code::AlreadyExists, format!("{taken} {name} exists already"))
+                return Err(Error::new(Code::AlreadyExists, format!("{taken} {name} already exists"))
                     .with_hint("DROP it first, or write IF NOT EXISTS."));
             }
             // Another kind may have the name by now.
@@ -98,21 +98,20 @@ impl Declared {
         let count = self.iter().filter(|(other, _)| *other == namespace).count();
         let bytes: usize = self.iter().map(|(_, record)| record.declaration.text.len()).sum();
         let full = |what: String| {
-            Err(Error::new(Code::ResourceExhausted, what)
-                .with_hint("DROP what is not needed, or declare it in scripts."))
+            Err(Error::new(Code::ResourceExhausted, what).with_hint("DROP unused objects, or declare them in scripts."))
         };
         if count > DECLARED_MAX {
-            return full(format!("namespace {namespace} would declare more than {DECLARED_MAX} things"));
+            return full(format!("namespace {namespace} would have more than {DECLARED_MAX} catalog objects"));
         }
         if bytes > BYTES_MAX {
-            return full(format!("the cluster would declare more than {BYTES_MAX} bytes"));
+            return full(format!("the cluster's catalog objects would exceed {BYTES_MAX} bytes"));
         }
         Ok(())
     }
 }
 
 fn gone(kind: ObjectKind, name: &str) -> Error {
-    Error::not_found(format!("{kind} {name} is there no more")).with_hint("Somebody else has dropped it.")
+    Error::not_found(format!("{kind} {name} no longer exists")).with_hint("Another session has dropped it.")
 }
 
 impl State {

@@ -120,7 +120,7 @@ impl State {
         }
         if entry.annotations.pinned {
             return Err(refused(format!("snapshot {id} is pinned"))
-                .with_hint(format!("`weir snapshots unpin {id}` lets go of it; --force deletes it all the same.")));
+                .with_hint(format!("Unpin it with `weir snapshots unpin {id}`, or use --force to delete it anyway.")));
         }
         // What a job has claimed goes when that job likes.
         let claimed = |other: &SnapshotEntry| self.claimant(other).is_some();
@@ -136,9 +136,9 @@ impl State {
         };
         if last.is_some_and(|last| last.id == *id) {
             let what = if entry.is_verified() { "verified" } else { "completed" };
-            return Err(refused(format!("snapshot {id} is the last {what} one of job {}", entry.taken_of()))
+            return Err(refused(format!("snapshot {id} is the last {what} snapshot of job {}", entry.taken_of()))
                 .with_detail(format!("job {} ({}) could not be restored without it", entry.taken_of(), entry.job_name))
-                .with_hint("--force deletes it all the same."));
+                .with_hint("Use --force to delete it anyway."));
         }
         Ok(())
     }
@@ -151,8 +151,8 @@ impl State {
         let refused = |what: String| Error::new(Code::FailedPrecondition, what);
         let id = &entry.id;
         if matches!(entry.state, SnapshotState::Queued | SnapshotState::InProgress) {
-            return Err(refused(format!("snapshot {id} is still under way"))
-                .with_hint(format!("`weir snapshots cancel {id}` gives it up.")));
+            return Err(refused(format!("snapshot {id} is still in progress"))
+                .with_hint(format!("Cancel it with `weir snapshots cancel {id}`.")));
         }
         // What is of no use to recovery may still be what a checkpoint under way builds on.
         let in_flight = self.snapshots.of_job(&entry.job).is_some_and(|sums| !sums.in_flight.is_empty());
@@ -160,8 +160,8 @@ impl State {
             && (entry.fault().is_none() || in_flight)
             && self.jobs.get(&entry.job).is_some_and(|job| !job.state.is_terminal())
         {
-            return Err(refused(format!("{id} is a checkpoint: its job retires it"))
-                .with_hint("Set execution.checkpointing.num-retained for how many are kept."));
+            return Err(refused(format!("{id} is a checkpoint: its job deletes it automatically"))
+                .with_hint("Set execution.checkpointing.num-retained to control how many are kept."));
         }
         if let Some(job) = self.claimant(entry) {
             return Err(refused(format!("snapshot {id} belongs to job {}, which has claimed it", job.id))
@@ -298,7 +298,7 @@ mod tests {
             assert_eq!(refused, format!("snapshot {first} is still needed: job {} would restart from it", job(1)));
         }
         let under_way = reserve(&mut state, 3, 1, 2, Trigger::User);
-        assert_eq!(refusal(&mut state, &under_way, true), format!("snapshot {under_way} is still under way: "));
+        assert_eq!(refusal(&mut state, &under_way, true), format!("snapshot {under_way} is still in progress: "));
         assert_eq!(delete(&mut state, 9, &savepoint(1, 7), true).unwrap_err().code, Code::NotFound);
     }
 
@@ -325,7 +325,10 @@ mod tests {
         assert_eq!(refusal(&mut state, &first, false), format!("snapshot {first} is pinned: "));
         pin(&mut state, &first, false);
         let last = refusal(&mut state, &second, false);
-        assert!(last.starts_with(&format!("snapshot {second} is the last completed one of job {}", job(1))), "{last}");
+        assert!(
+            last.starts_with(&format!("snapshot {second} is the last completed snapshot of job {}", job(1))),
+            "{last}"
+        );
         delete(&mut state, 5, &first, false).unwrap();
         delete(&mut state, 6, &second, true).unwrap();
         let entry = &state.snapshots[&second];
@@ -343,7 +346,7 @@ mod tests {
         verify(&mut state, &taken[1], None);
         verify(&mut state, &taken[3], Some(Error::new(Code::Corrupt, "a flipped bit")));
         let refused = refusal(&mut state, &taken[1], false);
-        assert!(refused.contains("the last verified one"), "{refused}");
+        assert!(refused.contains("the last verified snapshot"), "{refused}");
         delete(&mut state, 6, &taken[0], false).unwrap();
         delete(&mut state, 6, &taken[2], false).unwrap();
         delete(&mut state, 6, &taken[3], false).unwrap();

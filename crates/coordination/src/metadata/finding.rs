@@ -53,7 +53,7 @@ impl State {
             [job] => Ok(job),
             several => {
                 let ids: Vec<_> = several.iter().map(|job| job.id.as_str()).collect();
-                Err(Error::invalid(format!("{text:?} means more than one job"))
+                Err(Error::invalid(format!("{text:?} matches more than one job"))
                     .with_detail(ids.join(", "))
                     .with_hint("Give one of these ids."))
             }
@@ -141,7 +141,7 @@ impl State {
             .filter(|entry| path(&entry.directory) == directory && rights.sees(&entry.namespace));
         let found = found.max_by_key(|entry| (entry.state != SnapshotState::Failed, entry.barrier));
         found.ok_or_else(|| {
-            Error::not_found(format!("no snapshot of the catalogue lies in {text:?}"))
+            Error::not_found(format!("no snapshot in the catalogue is stored in {text:?}"))
                 .with_hint("`weir snapshots list` shows all of them.")
         })
     }
@@ -168,7 +168,7 @@ impl State {
             1 => Ok(levels.remove(0)),
             _ => {
                 let levels: Vec<String> = levels.iter().map(ToString::to_string).collect();
-                Err(Error::invalid(format!("{text:?} means more than one job"))
+                Err(Error::invalid(format!("{text:?} matches more than one job"))
                     .with_detail(levels.join(", "))
                     .with_hint("Write one of these."))
             }
@@ -215,9 +215,9 @@ fn ambiguous(text: &str, several: &[&SnapshotEntry]) -> Error {
     if several.len() > CANDIDATES_MAX {
         candidates.push("…".to_owned());
     }
-    Error::invalid(format!("{text:?} means more than one snapshot"))
+    Error::invalid(format!("{text:?} matches more than one snapshot"))
         .with_detail(candidates.join(", "))
-        .with_hint("Give one of these ids, or with --namespace the one that the name is looked for in.")
+        .with_hint("Give one of these ids, or select a namespace with --namespace.")
 }
 
 #[cfg(test)]

@@ -96,7 +96,7 @@ fn stall(job: &JobRecord, completed: Option<&SnapshotEntry>, later: &[&SnapshotE
     if let Some(entry) = later.iter().find(is_in_flight) {
         return is_overdue(job, completed, entry.triggered_at, now).then(|| {
             Error::new(Code::Timeout, format!("{} {} has not completed", entry.kind, entry.id))
-                .with_hint(format!("`weir snapshots explain {}` shows what it waits for.", entry.id))
+                .with_hint(format!("`weir snapshots explain {}` shows what it is waiting for.", entry.id))
         });
     }
     job.output.pending.as_ref()?;

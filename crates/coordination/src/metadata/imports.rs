@@ -91,7 +91,7 @@ impl State {
         match self.snapshots.values().find(is_there) {
             Some(entry) => Err(Error::new(
                 Code::AlreadyExists,
-                format!("savepoint {} of cluster {} is in the catalogue already", origin.snapshot, origin.cluster),
+                format!("savepoint {} of cluster {} is already in the catalogue", origin.snapshot, origin.cluster),
             )
             .with_detail(format!("as {}, in {}", entry.id, entry.directory))),
             None => Ok(()),
@@ -104,7 +104,7 @@ impl State {
         }
         self.check_import(&import.origin, &import.nonce)?;
         if self.known_jobs().any(|id| short(id) == short(&import.job)) {
-            let message = format!("a job whose id begins with {} exists already", short(&import.job));
+            let message = format!("a job whose id begins with {} already exists", short(&import.job));
             return Err(Error::new(Code::AlreadyExists, message).with_hint("Try again."));
         }
         let (owner, namespace) = (or_default(import.owner), or_default(import.namespace));

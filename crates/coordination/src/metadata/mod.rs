@@ -228,7 +228,7 @@ impl State {
     fn create_job(&mut self, now: Millis, new: NewJob) -> Reply {
         let short = crate::checkpoint::short(&new.id);
         if self.known_jobs().any(|id| crate::checkpoint::short(id) == short) {
-            return Err(Error::new(Code::AlreadyExists, format!("a job whose id begins with {short} exists already")));
+            return Err(Error::new(Code::AlreadyExists, format!("a job whose id begins with {short} already exists")));
         }
         self.check_repeats(&new)?;
         self.check_lost_output(&new)?;
@@ -356,7 +356,7 @@ impl State {
     fn add_splits(&mut self, job: JobId, attempt: Attempt, splits: Vec<SplitAssignment>) -> Reply {
         let record = self.jobs.get_mut(&job).ok_or_else(|| no_job(job.as_str()))?;
         if record.attempt != attempt || record.state != JobState::Running {
-            let message = format!("attempt {attempt} of job {job} does not run any more, and takes no new splits");
+            let message = format!("attempt {attempt} of job {job} is no longer running and accepts no new splits");
             return Err(Error::new(Code::FailedPrecondition, message));
         }
         for split in splits {

@@ -69,7 +69,10 @@ impl State {
         match self.jobs.get(&entry.job) {
             Some(job) if job.attempt > entry.attempt || job.state.is_terminal() || is_aborting(job) => {
                 Err(Error::fenced(format!("snapshot {} holds output of attempt {}", entry.id, entry.attempt))
-                    .with_detail(format!("what it had prepared was given up when attempt {} was decided", job.attempt)))
+                    .with_detail(format!(
+                        "its prepared transactions were abandoned; the job's latest attempt is {}",
+                        job.attempt
+                    )))
             }
             _ => Ok(()),
         }
@@ -158,14 +161,15 @@ pub(super) fn check_behind(job: &JobRecord, point: Option<(&SnapshotId, BarrierI
         return Ok(());
     }
     let places: Vec<String> = job.committed_sinks().iter().map(|sink| sink.place.to_string()).collect();
-    let from = point.map_or_else(|| "what it was started from".to_owned(), |(snapshot, _)| snapshot.to_string());
-    let what = format!("job {} would write again what it has committed to {}", job.id, places.join(" and "));
+    let from = point.map_or_else(|| "its starting point".to_owned(), |(snapshot, _)| snapshot.to_string());
+    let what = format!("job {} would duplicate output that it has committed to {}", job.id, places.join(" and "));
     Err(Error::new(Code::DuplicateOutput, what)
         .with_detail(format!("its output is committed up to barrier {}, and {from} is older", mark.barrier))
         .with_hint(HINT))
 }
 
-const HINT: &str = "If readers can bear it, run the script from that snapshot with `weir run -s … --allow-duplicates`.";
+const HINT: &str = "If consumers can tolerate duplicates, run the script from that snapshot with `weir run -s … \
+     --allow-duplicates`.";
 
 #[cfg(test)]
 pub(super) mod tests;

@@ -163,8 +163,10 @@ fn job_level(namespace: &str, job_name: &str) -> QuotaLevel {
 fn check_level(level: &QuotaLevel) -> Result<()> {
     match level {
         QuotaLevel::Job { .. } | QuotaLevel::Namespace(_) => Ok(()),
-        QuotaLevel::Cluster | QuotaLevel::Owner(_) => Err(Error::invalid(format!("there are no policies for {level}"))
-            .with_hint("Set one for `namespace:NAME` or for `job:NAMESPACE/NAME`.")),
+        QuotaLevel::Cluster | QuotaLevel::Owner(_) => {
+            Err(Error::invalid(format!("policies cannot be set for {level}"))
+                .with_hint("Set one for `namespace:NAME` or for `job:NAMESPACE/NAME`."))
+        }
     }
 }
 

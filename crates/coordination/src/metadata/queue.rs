@@ -97,7 +97,7 @@ impl State {
         }
         let over = self.jobs.get(&entry.job).is_none_or(|job| job.state.is_terminal() || job.attempt != entry.attempt);
         if over {
-            return Err(Error::fenced(format!("attempt {} of job {} is over", entry.attempt, entry.job)));
+            return Err(Error::fenced(format!("attempt {} of job {} has ended", entry.attempt, entry.job)));
         }
         Ok(())
     }

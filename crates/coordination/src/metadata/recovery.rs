@@ -222,7 +222,7 @@ impl SnapshotEntry {
         }
         Err(Error::new(Code::Unrestorable, what)
             .with_detail(reason)
-            .with_hint("Restore another one: `weir snapshots list` shows them and how they are."))
+            .with_hint("Restore another snapshot: `weir snapshots list` shows the snapshots and their states."))
     }
 }
 
@@ -231,12 +231,13 @@ fn not_complete(entry: &SnapshotEntry) -> Error {
 }
 
 fn lost(job: &JobId, passed_over: &[PassedOver]) -> Error {
-    let error = Error::new(Code::Unrestorable, format!("job {job} has no snapshot left that it could go on from"));
+    let error = Error::new(Code::Unrestorable, format!("job {job} has no snapshot left to resume from"));
     let tried: Vec<String> =
         passed_over.iter().map(|passed| format!("{}: {}", passed.snapshot, passed.reason)).collect();
     let error = if tried.is_empty() { error } else { error.with_detail(tried.join("; ")) };
     error.with_hint(
-        "It does not begin from nothing by itself: submit its script again, from another savepoint if there is one.",
+        "The job does not restart with empty state automatically: submit its script again, from another \
+         savepoint if there is one.",
     )
 }
 

@@ -103,9 +103,9 @@ impl SharedFiles {
         for file in files {
             let (name, record) = (&file.name, known.and_then(|known| known.get(&file.name)));
             match (file.is_written_by(snapshot), record) {
-                (true, Some(_)) => return Err(refused(format!("shared file {name} of job {job} exists already"))),
+                (true, Some(_)) => return Err(refused(format!("shared file {name} of job {job} already exists"))),
                 (false, record) if record.is_none_or(|record| record.referrers.is_empty()) => {
-                    return Err(refused(format!("shared file {name} of job {job} is no longer there")));
+                    return Err(refused(format!("shared file {name} of job {job} no longer exists")));
                 }
                 _ => {}
             }
@@ -169,5 +169,5 @@ impl PartialEq for SharedFiles {
 }
 
 fn refused(message: String) -> Error {
-    Error::new(Code::FailedPrecondition, message).with_hint("The next checkpoint starts from what is there.")
+    Error::new(Code::FailedPrecondition, message).with_hint("The next checkpoint will be based on the existing files.")
 }

@@ -27,7 +27,7 @@ impl State {
             return Err(Error::not_found(format!("job {} does not exist", reserve.job)));
         };
         if job.state.is_terminal() || job.attempt != reserve.attempt {
-            return Err(Error::fenced(format!("attempt {} of job {} is over", reserve.attempt, job.id)));
+            return Err(Error::fenced(format!("attempt {} of job {} has ended", reserve.attempt, job.id)));
         }
         let evict = reserve.evict;
         // A checkpoint is the job's, whoever asks for it.
@@ -228,7 +228,7 @@ impl State {
     pub(super) fn reservation(&self, snapshot: &SnapshotId, nonce: &Nonce) -> Result<&SnapshotEntry, Error> {
         let entry = self.snapshots.get(snapshot).ok_or_else(|| no_snapshot(snapshot))?;
         if entry.nonce != *nonce {
-            return Err(Error::fenced(format!("snapshot {snapshot} was reserved by somebody else")));
+            return Err(Error::fenced(format!("snapshot {snapshot} belongs to a different reservation")));
         }
         Ok(entry)
     }
@@ -296,7 +296,7 @@ impl SnapshotEntry {
 /// Answers a repeated proposal as the first one was answered.
 pub(super) fn reserved_before(entry: &SnapshotEntry, nonce: &Nonce) -> Reply {
     if entry.nonce != *nonce {
-        return Err(Error::new(Code::AlreadyExists, format!("snapshot {} exists already", entry.id)));
+        return Err(Error::new(Code::AlreadyExists, format!("snapshot {} already exists", entry.id)));
     }
     match (&entry.state, &entry.failure) {
         (SnapshotState::Failed, Some(failure)) => Err(failure.clone()),

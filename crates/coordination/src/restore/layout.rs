@@ -49,7 +49,7 @@ pub(crate) fn lay_out(job: &JobRecord, mut restore: Option<Restore>, is_own: boo
         if is_own && let Some((split, _)) = positions.pop_first() {
             let table = &source.table;
             return Err(Error::invalid(format!(
-                "table {table} has no split {split} any more, but the snapshot has a position in it"
+                "table {table} no longer has split {split}, but the snapshot has a position in it"
             )));
         }
     }

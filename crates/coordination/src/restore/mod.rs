@@ -223,10 +223,10 @@ fn not_restored(held: &SnapshotContents, dropped: &[DroppedState], operators: &[
     let takers: Vec<String> = takers.map(|operator| named(&operator.uid, Some(&operator.name))).collect();
     Error::new(
         Code::FailedPrecondition,
-        format!("snapshot {} holds state that no operator of the script takes", held.snapshot),
+        format!("snapshot {} holds state that matches no operator of the script", held.snapshot),
     )
-    .with_detail(format!("without an operator: {}; the script's operators: {}", lost.join(", "), takers.join(", ")))
-    .with_hint("Restore the script that the snapshot was taken of, or drop that state with --allow-non-restored-state.")
+    .with_detail(format!("unmatched state: {}; the script's operators: {}", lost.join(", "), takers.join(", ")))
+    .with_hint("Use the script that produced the snapshot, or drop that state with --allow-non-restored-state.")
 }
 
 /// A quota that would be exceeded at once. What the first checkpoint needs is asked for when it is taken.
@@ -239,11 +239,10 @@ pub(crate) fn over_quota(need: &QuotaNeed) -> Option<Error> {
         used: need.used,
         requested: need.at_once,
     };
-    Some(
-        facts
-            .into_error()
-            .with_hint("Delete snapshots there, or restore with --claim-mode no-claim: then nothing moves."),
-    )
+    Some(facts.into_error().with_hint(
+        "Delete snapshots at that quota level, or restore with --claim-mode no-claim, which transfers \
+                 no quota usage.",
+    ))
 }
 
 #[cfg(test)]

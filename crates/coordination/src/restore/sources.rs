@@ -132,10 +132,10 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
     }
     if let Some(missing) = of(&|fate| *fate == SplitFate::Missing) {
         let message =
-            format!("table {table} has no split {} any more, but the snapshot has read a part of it", missing.split);
+            format!("table {table} no longer has split {}, but the snapshot has read part of it", missing.split);
         return Some(
             Error::new(Code::FailedPrecondition, message)
-                .with_hint("Bring the file or stream back as it was, or restore another snapshot."),
+                .with_hint("Put the original file or stream back, or restore another snapshot."),
         );
     }
     let truncated: Vec<(&SplitPlan, u64, u64)> = source
@@ -155,7 +155,7 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
             )
         });
         return Some(
-            Error::new(Code::OffsetTruncated, format!("stream {place} no longer holds what was not read yet"))
+            Error::new(Code::OffsetTruncated, format!("unread records of stream {place} have been truncated"))
                 .with_detail(detail.collect::<Vec<_>>().join("; "))
                 .with_hint("Restore a newer snapshot, or start without one.")
                 .with_facts(Facts::OffsetTruncated { head: Offset(*head) }),
@@ -164,13 +164,13 @@ pub(super) fn refusal(source: &SourcePlan) -> Option<Error> {
     let short = of(&|fate| matches!(fate, SplitFate::TooShort { .. }))?;
     let SplitFate::TooShort { end } = short.fate else { return None };
     Some(
-        Error::new(Code::FailedPrecondition, format!("stream {place} is shorter than what was read of it"))
+        Error::new(Code::FailedPrecondition, format!("stream {place} ends before the snapshot's offset"))
             .with_detail(format!(
                 "partition {} ends at {end}, the snapshot is at {}",
                 partition(&short.split),
                 short.offset
             ))
-            .with_hint("It was probably deleted and created anew: the snapshot belongs to another stream."),
+            .with_hint("It was probably deleted and re-created: the snapshot belongs to another stream."),
     )
 }
 

@@ -71,7 +71,7 @@ pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Optio
         for change in table.changes.iter().filter(|change| !change.is_compatible()) {
             let place = |column: &str| format!("column {column} of its table {}", table.table);
             all.push(match change {
-                ColumnChange::Retyped { column, from, to } => format!("{} was {from} and is {to}", place(column)),
+                ColumnChange::Retyped { column, from, to } => format!("{} changed from {from} to {to}", place(column)),
                 ColumnChange::Removed { column } => format!("{} is no longer kept", place(column)),
                 ColumnChange::Added { column } => format!("{} is not in the snapshot", place(column)),
                 ColumnChange::Renamed { .. } => continue,
@@ -84,7 +84,7 @@ pub(super) fn refusal(held: &SnapshotContents, operator: &OperatorPlan) -> Optio
     Some(
         Error::new(
             Code::FailedPrecondition,
-            format!("the state of {} ({}) in snapshot {} does not fit", operator.uid, operator.name, held.snapshot),
+            format!("the state of {} ({}) in snapshot {} is incompatible", operator.uid, operator.name, held.snapshot),
         )
         .with_detail(all.join("; "))
         .with_hint(

@@ -205,7 +205,7 @@ fn state_without_an_operator_is_refused_unless_allowed() {
     assert_eq!(error.code, Code::FailedPrecondition);
     assert_eq!(
         error.detail.as_deref(),
-        Some("without an operator: win (Window); the script's operators: src (Source t), other (Window)")
+        Some("unmatched state: win (Window); the script's operators: src (Source t), other (Window)")
     );
     let [dropped] = planned.plan.dropped.as_slice() else { panic!("{:?}", planned.plan.dropped) };
     assert_eq!((dropped.uid.as_str(), dropped.rows, dropped.bytes, dropped.tables.len()), ("win", 20, 200, 1));
@@ -239,8 +239,8 @@ fn a_column_of_another_type_is_refused_whatever_is_allowed_and_a_renamed_one_is_
     let planned = plan(&held(), retyped.clone(), Terms { allow_non_restored_state: true, ..Terms::default() });
     let error = planned.plan.check().unwrap_err();
     assert_eq!(error.code, Code::FailedPrecondition);
-    assert_eq!(error.message, "the state of win (Window) in snapshot sp-1 does not fit");
-    assert_eq!(error.detail.as_deref(), Some("column user of its table groups was BIGINT and is STRING"));
+    assert_eq!(error.message, "the state of win (Window) in snapshot sp-1 is incompatible");
+    assert_eq!(error.detail.as_deref(), Some("column user of its table groups changed from BIGINT to STRING"));
     let renamed = ColumnChange::Renamed { from: "n".to_owned(), to: "visits".to_owned() };
     let retype =
         ColumnChange::Retyped { column: "user".to_owned(), from: "BIGINT".to_owned(), to: "STRING".to_owned() };

@@ -225,7 +225,7 @@ impl Execution {
             if !others.is_empty() {
                 let others = others.join(", ");
                 waits.push(format!(
-                    "TaskManagers {others} to be of the JobManager's release: until then they get nothing new"
+                    "TaskManagers {others} to run the JobManager's release: until then they get no new subtasks"
                 ));
             }
             if let Some(ms) = self.scaling.waits_ms(now) {
@@ -387,7 +387,7 @@ impl Execution {
         if !runs || self.placements.is_empty() || self.stopped || self.scaling.is_as_wanted() {
             return;
         }
-        let error = Error::new(weir_types::Code::Cancelled, format!("job {} is rescaled", self.plan.job));
+        let error = Error::new(weir_types::Code::Cancelled, format!("job {} is being rescaled", self.plan.job));
         out.push(Action::AttemptEnded(self.id(), self.attempt, error));
         self.cancel_attempt(now, config, out);
         self.scaling.restarts();

@@ -118,7 +118,7 @@ impl LocalAggregate {
             DataType::Timestamp(_, zone) => {
                 Ok(Arc::new(TimestampMillisecondArray::new(times, None).with_timezone_opt(zone.clone())))
             }
-            other => Err(Error::internal(format!("slices of time are planned as {other}"))),
+            other => Err(Error::internal(format!("time slices are planned as {other}"))),
         }
     }
 
@@ -156,7 +156,7 @@ impl Operator for LocalAggregate {
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
         if batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8)) {
-            return Err(Error::internal("a local aggregate got an update that the planner did not announce"));
+            return Err(Error::internal("a local aggregate received an update on an insert-only input"));
         }
         let rows = match self.passing.checked_sub(batch.len()) {
             Some(left) => {

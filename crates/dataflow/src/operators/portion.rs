@@ -53,7 +53,7 @@ fn by_part(batch: &Batch, parts: &[u32]) -> Result<Option<Vec<Batch>>> {
         return Ok(None);
     }
     let failed =
-        |error: ArrowError| Error::internal("could not divide a batch by its keys").with_detail(error.to_string());
+        |error: ArrowError| Error::internal("could not partition a batch by key").with_detail(error.to_string());
     let part = |rows: Vec<u32>| {
         let rows = UInt32Array::from(rows);
         let ops = batch.ops_array().map(|ops| take(&ops, &rows, None)).transpose().map_err(failed)?;

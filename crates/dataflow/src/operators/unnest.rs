@@ -42,7 +42,7 @@ struct Pending {
 }
 
 fn failed(error: ArrowError) -> Error {
-    Error::internal("elements cannot be made rows").with_detail(error.to_string())
+    Error::internal("could not expand elements into rows").with_detail(error.to_string())
 }
 
 /// Which row each element is of, the element's place, and its number within the row.
@@ -143,7 +143,7 @@ fn elements(column: &ArrayRef) -> Result<(Vec<i32>, Vec<ArrayRef>)> {
             let values = match list.values().as_struct_opt() {
                 // A null ROW has null fields.
                 Some(rows) => weir_functions::fields_of(rows).map_err(|error| {
-                    Error::internal("the fields of a ROW cannot be taken").with_detail(error.strip_backtrace())
+                    Error::internal("could not extract the fields of a ROW").with_detail(error.strip_backtrace())
                 })?,
                 None => vec![Arc::clone(list.values())],
             };

@@ -126,7 +126,7 @@ fn known(times: &TimestampMillisecondArray, unknown: i64) -> Vec<i64> {
 /// The timestamps of a column in ms, rounded down.
 fn in_ms(column: &ArrayRef) -> Result<TimestampMillisecondArray> {
     let DataType::Timestamp(unit, _) = column.data_type() else {
-        return Err(Error::internal(format!("a watermark of type {} is no timestamp", column.data_type())));
+        return Err(Error::internal(format!("a watermark must be a timestamp, not {}", column.data_type())));
     };
     Ok(match unit {
         TimeUnit::Second => column.as_primitive::<TimestampSecondType>().unary(|second| second.saturating_mul(1000)),

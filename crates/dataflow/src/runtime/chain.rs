@@ -329,8 +329,7 @@ struct Visited<'a> {
 /// What an operator answers. Libraries panic where lengths overflow: that is an error of the operator, and no end of its thread.
 fn guarded<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
-        Err(Error::internal("it broke off")
-            .with_detail("Values that are too long to be held together may be the reason."))
+        Err(Error::internal("processing was aborted").with_detail("The values in one batch may be too large."))
     })
 }
 

@@ -300,7 +300,7 @@ impl Drop for ChannelSender {
     fn drop(&mut self) {
         let mut queue = self.shared.lock();
         if matches!(queue.tail, Tail::Open) {
-            queue.tail = Tail::Broken(Error::unavailable("an exchange broke off: its sending subtask is gone"));
+            queue.tail = Tail::Broken(Error::unavailable("an exchange was interrupted: its sending subtask is gone"));
         }
         drop(queue);
         self.shared.receiver.wake();

@@ -232,7 +232,7 @@ impl WriteBudget for Writer {
             return Ok(());
         }
         let mut accounts = self.grants.lock();
-        let given_up = || Error::new(Code::Cancelled, format!("snapshot {} was given up", self.snapshot));
+        let given_up = || Error::new(Code::Cancelled, format!("snapshot {} was aborted", self.snapshot));
         let mut waiting = false;
         loop {
             let account = accounts.open.get_mut(&self.snapshot).ok_or_else(given_up)?;

@@ -161,7 +161,10 @@ impl MemoryAccount {
                 Code::ResourceExhausted,
                 format!("operator {} exceeds the TaskManager's memory budget", self.operator),
             )
-            .with_hint("Raise the TaskManager's memory budget, or the job's parallelism over more TaskManagers."),
+            .with_hint(
+                "Increase the TaskManager's memory budget, or raise the job's parallelism to use more \
+                 TaskManagers.",
+            ),
         };
         Err(error.with_detail(format!("it holds {bytes} bytes; {used} of {limit} bytes are in use")))
     }
@@ -224,9 +227,13 @@ impl SnapshotMemory for SnapshotAccount {
             format!("a snapshot of operator {} does not fit into the TaskManager's memory budget", self.operator);
         Err(Error::new(Code::ResourceExhausted, message)
             .with_detail(format!(
-                "it holds {held} bytes beside the state; state and channels use {used}, snapshots {snapshots} of {limit} bytes"
+                "it holds {held} bytes in addition to the state; state and channels use {used}, snapshots \
+                 {snapshots} of {limit} bytes"
             ))
-            .with_hint("The job goes on. Raise the TaskManager's memory budget, or the job's parallelism over more of them."))
+            .with_hint(
+                "The job continues. Increase the TaskManager's memory budget, or raise the job's parallelism to \
+                 use more TaskManagers.",
+            ))
     }
 }
 

@@ -135,7 +135,7 @@ impl<'a> Planner<'a> {
 
     fn placement(&self, chain: ChainId, index: SubtaskIndex) -> Result<&'a Placement> {
         let placement = self.placements.get(&(chain, index)).copied();
-        placement.ok_or_else(|| Error::invalid(format!("subtask {chain}/{index} is placed nowhere")))
+        placement.ok_or_else(|| Error::invalid(format!("subtask {chain}/{index} has no placement")))
     }
 
     fn subtask(&self, chain: ChainId, index: SubtaskIndex) -> SubtaskId {
@@ -181,7 +181,7 @@ impl<'a> Planner<'a> {
             let peer_chain = self.chains.iter().find(|chain| chain.operators.contains(&far)).ok_or_else(unknown)?;
             if edge.exchange == Exchange::Forward && peer_chain.parallelism != chain.parallelism {
                 return Err(Error::invalid(format!(
-                    "the forward exchange {} → {} joins parallelism {} and {}",
+                    "the forward exchange {} → {} connects parallelism {} and {}",
                     edge.from, edge.to, chain.parallelism, peer_chain.parallelism
                 )));
             }

@@ -355,7 +355,7 @@ impl SourceReader {
     fn split(&mut self, split: usize) -> Result<&mut Split> {
         let splits = self.splits.len();
         let found = self.splits.get_mut(split);
-        found.ok_or_else(|| Error::internal(format!("a source of {splits} splits brought rows of split {split}")))
+        found.ok_or_else(|| Error::internal(format!("a source with {splits} splits produced rows for split {split}")))
     }
 
     /// Hands on the rows that wait, and the watermark behind them.

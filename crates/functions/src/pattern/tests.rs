@@ -116,11 +116,11 @@ fn hours_of_half_a_day_are_no_more_than_twelve() {
 fn what_no_time_is_read_by_is_refused() {
     let refusal = |pattern: &str| Pattern::to_read(pattern).unwrap_err().strip_backtrace();
     let wrong = |what: &str| format!("Execution error: the pattern {what}");
-    assert_eq!(refusal("YYYY-MM"), wrong("'YYYY-MM' has the letter Y, which no time is read from"));
-    assert_eq!(refusal("yyyy[ e]"), wrong("'yyyy[ e]' has the letter e, which no time is read from"));
+    assert_eq!(refusal("YYYY-MM"), wrong("'YYYY-MM' has the letter Y, which is not supported for parsing"));
+    assert_eq!(refusal("yyyy[ e]"), wrong("'yyyy[ e]' has the letter e, which is not supported for parsing"));
     assert_eq!(refusal("yyyy-jj"), wrong("'yyyy-jj' has the unknown letter j"));
-    assert_eq!(refusal("yyyy'T"), wrong("'yyyy'T' has an open quote"));
+    assert_eq!(refusal("yyyy'T"), wrong("'yyyy'T' has an unterminated quote"));
     assert_eq!(refusal("yyyy["), wrong("'yyyy[' has a [ without a ]"));
     assert_eq!(refusal("yyyy]"), wrong("'yyyy]' has a ] without a ["));
-    assert!(refusal(&"[".repeat(100_000)).ends_with("has more than 8 brackets within one another"));
+    assert!(refusal(&"[".repeat(100_000)).ends_with("has more than 8 nested brackets"));
 }

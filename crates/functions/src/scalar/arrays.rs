@@ -66,10 +66,10 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         .never_fails(),
     function("array_min", ANY, 1, ELEMENT, Nulls::Maybe, |arguments| extreme(arguments, Ordering::Less)).never_fails(),
     function("element", ANY, 1, ELEMENT, Nulls::Maybe, |arguments| {
-        only(arguments, "ELEMENT takes an array of one element, not of")
+        only(arguments, "ELEMENT requires an array of at most one element, not")
     }),
     function("$only", ANY, 1, ELEMENT, Nulls::Maybe, |arguments| {
-        only(arguments, "a subquery that stands for a value has one row, not")
+        only(arguments, "a scalar subquery must return at most one row, not")
     }),
     function("$copies", &[Param::Long], 1, Returns::Computed(|_| Some(of_marks())), Nulls::Never, copies),
     function(
@@ -298,7 +298,7 @@ fn copies(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lengths: Vec<usize> = (0..arguments.rows_to_compute()).map(count).collect();
     let all = lengths.iter().fold(0_usize, |all, length| all.saturating_add(*length));
     if i32::try_from(all).is_err() {
-        return exec_err!("the rows of one batch are there more than 2,147,483,647 times");
+        return exec_err!("one batch expands to more than 2,147,483,647 rows");
     }
     let elements = Arc::new(BooleanArray::new(BooleanBuffer::new_unset(all), None));
     let offsets = OffsetBuffer::from_lengths(lengths);

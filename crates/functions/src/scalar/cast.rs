@@ -91,7 +91,7 @@ fn convert(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
         return arguments.finish(cast(&value, arguments.result, attempt)?);
     }
     let name = constant_text(arguments, 2)?;
-    let Some(zone) = time::zone(name) else { return exec_err!("{name} is no time zone") };
+    let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     arguments.finish(from_text(&value, arguments.result, attempt, zone)?)
 }
 

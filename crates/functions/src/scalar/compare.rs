@@ -76,7 +76,7 @@ fn compare<T: ArrowPrimitiveType>(
 fn floats<T: ArrowPrimitiveType>(array: &ArrayRef) -> Result<&PrimitiveArray<T>> {
     match array.as_primitive_opt::<T>() {
         Some(array) => Ok(array),
-        None => exec_err!("{} is compared as {}", types::name(array.data_type()), types::name(&T::DATA_TYPE)),
+        None => exec_err!("{} cannot be compared as {}", types::name(array.data_type()), types::name(&T::DATA_TYPE)),
     }
 }
 
@@ -129,12 +129,12 @@ fn float_in(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn sortable(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
     let Some((_, from)) = types::decimal_of(value.data_type()) else {
-        return exec_err!("{} has no digits to compare", types::name(value.data_type()));
+        return exec_err!("{} is not an exact numeric type", types::name(value.data_type()));
     };
     let value = super::cast::cast(&value, &DataType::Decimal128(types::DECIMAL_PRECISION_MAX, from), false)?;
     let Some(scale) = arguments.numbers::<Int32Type>(1)?.get(0) else { return exec_err!("a scale is missing") };
     let factor = u32::try_from(scale - i32::from(from)).ok().and_then(|more| i256::from_i128(10).checked_pow(more));
-    let Some(factor) = factor else { return exec_err!("digits are cut off before they are compared") };
+    let Some(factor) = factor else { return exec_err!("the scale of a comparison would truncate digits") };
     let digits = value.as_primitive::<Decimal128Type>();
     let mut bytes = BinaryBuilder::with_capacity(digits.len(), digits.len() * 32);
     for digits in digits {

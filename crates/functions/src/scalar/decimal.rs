@@ -145,11 +145,11 @@ fn divide(left: i256, right: i256) -> Option<i256> {
 fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<ColumnarValue> {
     let scale_of = |index: usize| match arguments.values.get(index).map(ColumnarValue::data_type) {
         Some(DataType::Decimal128(_, scale)) => Ok(i32::from(scale)),
-        other => exec_err!("decimal arithmetic on {other:?}"),
+        other => exec_err!("decimal arithmetic does not support {other:?}"),
     };
     let (left_scale, right_scale) = (scale_of(0)?, scale_of(1)?);
     let DataType::Decimal128(precision, result_scale) = *arguments.result else {
-        return exec_err!("decimal arithmetic gives {}", arguments.result);
+        return exec_err!("unexpected result type {} in decimal arithmetic", arguments.result);
     };
     let (left, right) = (arguments.numbers::<Decimal128Type>(0)?, arguments.numbers::<Decimal128Type>(1)?);
     let scale = i32::from(result_scale);

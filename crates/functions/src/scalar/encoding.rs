@@ -150,7 +150,7 @@ fn from_base64(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let is_cut = encoded.ends_with(b"=") && encoded.len() % 4 != 0;
         let decoded = AS_JAVA.decode_vec(encoded, &mut bytes);
         if is_cut || decoded.is_err() {
-            return exec_err!("'{}' is not in base64", String::from_utf8_lossy(encoded));
+            return exec_err!("'{}' is not valid base64", String::from_utf8_lossy(encoded));
         }
         writer.push(Some(&String::from_utf8_lossy(&bytes)));
     }
@@ -185,7 +185,8 @@ fn charset(name: &str) -> Result<Charset> {
         "UTF-16" => utf16(true, true),
         _ => {
             return exec_err!(
-                "there is no character set '{name}'; there are US-ASCII, ISO-8859-1, UTF-8, UTF-16BE, UTF-16LE and UTF-16"
+                "unknown character set '{name}'; supported: US-ASCII, ISO-8859-1, UTF-8, UTF-16BE, UTF-16LE and \
+                 UTF-16"
             );
         }
     })

@@ -77,7 +77,7 @@ fn equality(left: &ArrayRef, right: &ArrayRef) -> Result<Equal> {
             let order = make_comparator(left, right, SortOptions::default())?;
             return Ok(Box::new(move |one, other| order(one, other).is_eq()));
         }
-        (one, other) => return exec_err!("{one} is compared with {other}"),
+        (one, other) => return exec_err!("{one} cannot be compared with {other}"),
     };
     let (left, right) = (left.nulls().cloned(), right.nulls().cloned());
     let is_null = |nulls: &Option<NullBuffer>, row| nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));

@@ -47,7 +47,7 @@ fn step(arguments: &Arguments<'_>) -> Result<Step> {
     let unit = constant_text(arguments, 0)?;
     match Step::of(unit) {
         Some(step) => Ok(step),
-        None => exec_err!("times are not counted in {unit}"),
+        None => exec_err!("unsupported time unit {unit}"),
     }
 }
 
@@ -56,7 +56,7 @@ fn zone(arguments: &Arguments<'_>) -> Result<Tz> {
     let name = constant_text(arguments, arguments.values.len() - 1)?;
     match time::zone(name) {
         Some(zone) => Ok(zone),
-        None => exec_err!("{name} is no time zone"),
+        None => exec_err!("{name} is not a valid time zone"),
     }
 }
 

@@ -116,7 +116,7 @@ fn entries_type(types: &[DataType]) -> Option<DataType> {
 /// An array per map, of something that its entries have.
 fn columns_of(arguments: &Arguments<'_>, part: impl Fn(&StructArray) -> ArrayRef) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
-    let Some(map) = argument.as_map_opt() else { return exec_err!("{} is no map", argument.data_type()) };
+    let Some(map) = argument.as_map_opt() else { return exec_err!("{} is not a map", argument.data_type()) };
     let values = part(map.entries());
     let list =
         ListArray::try_new(element_field(values.data_type()), map.offsets().clone(), values, map.nulls().cloned())?;
@@ -181,10 +181,10 @@ fn map_array(
     nulls: Option<arrow::buffer::NullBuffer>,
 ) -> Result<ArrayRef> {
     if entries.column(0).logical_null_count() > 0 {
-        return exec_err!("a key of a map is NULL");
+        return exec_err!("a map key cannot be NULL");
     }
     let field = entries_field(entries.column(0).data_type(), entries.column(1).data_type());
-    let DataType::Struct(fields) = field.data_type() else { return exec_err!("a map without entries") };
+    let DataType::Struct(fields) = field.data_type() else { return exec_err!("invalid map entry type") };
     let entries = StructArray::try_new(fields.clone(), entries.columns().to_vec(), None)?;
     Ok(Arc::new(MapArray::try_new(field, offsets, entries, nulls, false)?))
 }
@@ -200,7 +200,7 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     };
     let columns = columns.iter().map(full).collect::<Result<Vec<_>>>()?;
     let (keys, values): (Vec<_>, Vec<_>) = columns.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).unzip();
-    let Some(first) = keys.first() else { return exec_err!("a map without entries has no type") };
+    let Some(first) = keys.first() else { return exec_err!("cannot determine the type of an empty map") };
     let converter = converter(first.data_type())?;
     let encoded =
         keys.iter().map(|key| Ok(converter.convert_columns(&[Arc::clone(key)])?)).collect::<Result<Vec<Rows>>>()?;
@@ -248,7 +248,7 @@ const ELEMENTS_MAX: usize = 1 << 24;
 fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
     let counts = argument.as_map_opt().and_then(|map| Some((map, map.values().as_primitive_opt::<Int32Type>()?)));
-    let Some((map, counts)) = counts else { return exec_err!("{} is no multiset", argument.data_type()) };
+    let Some((map, counts)) = counts else { return exec_err!("{} is not a multiset", argument.data_type()) };
     let (mut places, mut lengths) = (Vec::new(), Vec::with_capacity(map.len()));
     for (row, bounds) in map.value_offsets().windows(2).enumerate() {
         let first = places.len();
@@ -308,7 +308,7 @@ fn map_from_arrays(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             continue;
         };
         if key.len() != value.len() {
-            return exec_err!("MAP_FROM_ARRAYS takes arrays of one length, not of {} and {}", key.len(), value.len());
+            return exec_err!("MAP_FROM_ARRAYS requires arrays of equal length, not {} and {}", key.len(), value.len());
         }
         for (key, value) in key.zip(value).filter(|(key, _)| keys.elements().is_valid(*key)) {
             key_picks.pick(0, key);

@@ -129,7 +129,9 @@ fn array(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 fn element(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let list = arguments.array(0)?;
-    let Some(list) = list.as_list_opt::<i32>() else { return exec_err!("an element of {}", list.data_type()) };
+    let Some(list) = list.as_list_opt::<i32>() else {
+        return exec_err!("cannot access an element of {}", list.data_type());
+    };
     let index = arguments.numbers::<Int64Type>(1)?;
     let positions: UInt32Array = (0..list.len())
         .map(|row| {
@@ -144,7 +146,7 @@ fn element(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 fn map_value(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let map = arguments.array(0)?;
-    let Some(map) = map.as_map_opt() else { return exec_err!("a value of {}", map.data_type()) };
+    let Some(map) = map.as_map_opt() else { return exec_err!("cannot look up a key in {}", map.data_type()) };
     let wanted = arguments.array(1)?;
     // One comparison over all entries, each beside the key that its row wants.
     let rows: UInt32Array =
@@ -206,7 +208,7 @@ impl ScalarUDFImpl for Field {
         let (Some(row), Some(Some(ScalarValue::Utf8(Some(name))))) =
             (args.arg_fields.first(), args.scalar_arguments.get(1))
         else {
-            return plan_err!("a field is named by a constant");
+            return plan_err!("a field name must be a constant");
         };
         let DataType::Struct(fields) = row.data_type() else { return plan_err!("{} has no fields", row.data_type()) };
         match fields.iter().find(|field| field.name() == name) {
@@ -220,7 +222,7 @@ impl ScalarUDFImpl for Field {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [row, ColumnarValue::Scalar(ScalarValue::Utf8(Some(name)))] = args.args.as_slice() else {
-            return exec_err!("a field is named by a constant");
+            return exec_err!("a field name must be a constant");
         };
         let row = row.to_array(args.number_rows)?;
         let Some(row) = row.as_struct_opt() else {

@@ -25,7 +25,7 @@ fn ordered(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let (lists, letters) = (Lists::new(arguments, 0)?, arguments.text(1)?);
     let Some((rows, values)) = lists.elements().as_struct_opt().and_then(|rows| Some((rows, rows.columns().last()?)))
     else {
-        return exec_err!("ROWs are put in order by their fields");
+        return exec_err!("expected an array of ROWs to sort");
     };
     let letters = (arguments.rows_to_compute() > 0).then(|| letters.get(0)).flatten().unwrap_or_default();
     let options = letters.chars().chain(std::iter::repeat('A')).map(|letter| SortOptions {

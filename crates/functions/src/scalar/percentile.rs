@@ -29,7 +29,7 @@ fn percentile(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         _ => (lists.elements(), None),
     };
     let Some(elements) = elements.as_primitive_opt::<Float64Type>() else {
-        return exec_err!("PERCENTILE is of numbers");
+        return exec_err!("PERCENTILE requires numeric values");
     };
     let frequency = |place: usize| match frequencies {
         Some(frequencies) => frequencies.is_valid(place).then(|| frequencies.value(place)).filter(|count| *count > 0),

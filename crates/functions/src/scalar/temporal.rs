@@ -146,7 +146,7 @@ fn unit_of(data_type: &DataType) -> Option<TimeUnit> {
 fn now_ms() -> Result<i64> {
     match SystemTime::now().duration_since(UNIX_EPOCH) {
         Ok(since) => Ok(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)),
-        Err(_) => exec_err!("the clock stands before 1970"),
+        Err(_) => exec_err!("the system clock is set before 1970"),
     }
 }
 
@@ -297,7 +297,7 @@ fn iso_week(days: i64) -> (i64, i64) {
 
 fn timestamp_add(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let unit = constant_text(arguments, 0)?;
-    let Some(step) = Step::of(unit) else { return exec_err!("{unit} cannot be added") };
+    let Some(step) = Step::of(unit) else { return exec_err!("unit {unit} is not supported for time addition") };
     let counts = arguments.numbers::<Int64Type>(1)?;
     let moments = Moments::new(&column(arguments, 2)?)?;
     let is_time = matches!(arguments.result, DataType::Time32(_) | DataType::Time64(_));
@@ -312,7 +312,7 @@ fn timestamp_add(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 fn timestamp_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let unit = constant_text(arguments, 0)?;
-    let Some(step) = Step::of(unit) else { return exec_err!("{unit} cannot be counted") };
+    let Some(step) = Step::of(unit) else { return exec_err!("unit {unit} is not supported for time differences") };
     let (from, to) = (Moments::new(&column(arguments, 1)?)?, Moments::new(&column(arguments, 2)?)?);
     counted(arguments, |row| step.between(from.get(row)?, to.get(row)?))
 }
@@ -338,7 +338,7 @@ fn round_time(arguments: &Arguments<'_>, up: bool) -> Result<ColumnarValue> {
 
 fn rezone(arguments: &Arguments<'_>, f: fn(Local, chrono_tz::Tz) -> Option<Local>) -> Result<ColumnarValue> {
     let name = constant_text(arguments, 1)?;
-    let Some(zone) = time::zone(name) else { return exec_err!("{name} is no time zone") };
+    let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     let value = column(arguments, 0)?;
     if zone == chrono_tz::Tz::UTC {
         // The same count of the same unit.
@@ -357,11 +357,13 @@ fn epoch_seconds(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 fn window(arguments: &Arguments<'_>, f: fn(i64, i64) -> i64) -> Result<ColumnarValue> {
     let value = column(arguments, 0)?;
-    let Some(unit) = unit_of(value.data_type()) else { return exec_err!("a window over {}", value.data_type()) };
+    let Some(unit) = unit_of(value.data_type()) else {
+        return exec_err!("cannot assign windows over {}", value.data_type());
+    };
     let (Some(size), Some(offset)) =
         (arguments.numbers::<Int64Type>(1)?.get(0), arguments.numbers::<Int64Type>(2)?.get(0))
     else {
-        return exec_err!("a window has a constant size and offset");
+        return exec_err!("a window's size and offset must be constants");
     };
     let per_ms = time::per_second(unit) / 1000;
     let counts = cast(&value, &DataType::Int64)?;

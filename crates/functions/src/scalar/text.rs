@@ -208,7 +208,7 @@ fn instr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     for row in 0..arguments.rows_to_compute() {
         positions.push(match (text.get(row), what.get(row), from.get(row), nth.get(row)) {
             (Some(_), Some(_), Some(_), Some(nth @ ..=0)) => {
-                return exec_err!("INSTR looks for the first occurrence or a later one, not for number {nth}");
+                return exec_err!("INSTR requires an occurrence of at least 1, not {nth}");
             }
             (Some(text), Some(what), Some(from), Some(nth)) => Some(occurrence(text, what, from, nth)),
             _ => None,
@@ -289,7 +289,7 @@ fn repeat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         }
         Some(())
     })?;
-    if too_long { exec_err!("REPEAT makes a text of more than {LENGTH_MAX} bytes") } else { Ok(result) }
+    if too_long { exec_err!("REPEAT would produce a string of more than {LENGTH_MAX} bytes") } else { Ok(result) }
 }
 
 fn replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
@@ -333,7 +333,7 @@ fn pad(arguments: &Arguments<'_>, left: bool) -> Result<ColumnarValue> {
         }
         Some(())
     })?;
-    if too_long { exec_err!("padding makes a text of more than {LENGTH_MAX} characters") } else { Ok(result) }
+    if too_long { exec_err!("padding would produce a string of more than {LENGTH_MAX} characters") } else { Ok(result) }
 }
 
 fn trim(arguments: &Arguments<'_>, start: bool, end: bool) -> Result<ColumnarValue> {
@@ -407,7 +407,7 @@ fn concat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 /// NULLs are left out; a NULL separator gives NULL.
 fn concat_ws(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let parts = (0..arguments.values.len()).map(|index| arguments.text(index)).collect::<Result<Vec<_>>>()?;
-    let Some((separator, parts)) = parts.split_first() else { return exec_err!("CONCAT_WS without a separator") };
+    let Some((separator, parts)) = parts.split_first() else { return exec_err!("CONCAT_WS requires a separator") };
     texts(arguments, |row, out| {
         let separator = separator.get(row)?;
         for (index, part) in parts.iter().filter_map(|part| part.get(row)).enumerate() {

@@ -96,7 +96,7 @@ fn date_format(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 fn format_instant(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let name = constant_text(arguments, 2)?;
-    let Some(zone) = time::zone(name) else { return exec_err!("{name} is no time zone") };
+    let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     format(arguments, |instant| {
         let local = time::to_local(instant, zone)?;
         Some((local, local.seconds - instant.seconds))
@@ -222,7 +222,7 @@ fn instants(
     parse: fn(&Pattern, &str) -> Option<Parsed>,
 ) -> Result<impl Iterator<Item = Option<Local>>> {
     let name = constant_text(arguments, 2)?;
-    let Some(zone) = time::zone(name) else { return exec_err!("{name} is no time zone") };
+    let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     Ok(parse_texts(arguments, time::parse_timestamp, parse)?
         .into_iter()
         .map(move |parsed| time::instant(parsed?, zone)))

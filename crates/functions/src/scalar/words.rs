@@ -146,7 +146,9 @@ fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         valid.push(text.get(row).is_some() && delimiter.get(row).is_some());
         lengths.push(length);
     }
-    let DataType::List(element) = arguments.result else { return exec_err!("texts are a list") };
+    let DataType::List(element) = arguments.result else {
+        return exec_err!("the result type must be an array of strings");
+    };
     let (offsets, nulls) = (OffsetBuffer::from_lengths(lengths), NullBuffer::from(valid));
     arguments.finish(Arc::new(ListArray::try_new(Arc::clone(element), offsets, values.finish()?, Some(nulls))?))
 }
@@ -159,7 +161,7 @@ fn count_char(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         counts.push(match (text.get(row), character.get(row).and_then(|character| character.bytes().next())) {
             (None, _) => 0,
             (Some(text), Some(byte)) => memchr::memchr_iter(byte, text.as_bytes()).count() as i64,
-            (Some(_), None) => return exec_err!("COUNT_CHAR counts a character, not an empty text or NULL"),
+            (Some(_), None) => return exec_err!("COUNT_CHAR requires a character, not an empty string or NULL"),
         });
     }
     arguments.finish(Arc::new(Int64Array::from(counts)))

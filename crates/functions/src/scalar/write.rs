@@ -72,7 +72,7 @@ impl TextWriter {
     /// If its texts take more than they may.
     pub(super) fn finish(mut self) -> Result<ArrayRef> {
         if self.is_full || i32::try_from(self.values.len()).is_err() {
-            return exec_err!("the texts of one batch take too much memory");
+            return exec_err!("the strings in one batch use too much memory");
         }
         let values = Buffer::from_vec(self.values.into_bytes());
         let offsets = OffsetBuffer::new(self.offsets.into());

@@ -33,7 +33,7 @@ impl Connection {
         };
         let handshake = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
         let (code, known) = self.call(&handshake, 1, PATIENCE, answers::mechanisms).await?;
-        check(code, || format!("the broker takes no login by {mechanism}, but by {}", known.join(", ")))?;
+        check(code, || format!("the broker does not support SASL mechanism {mechanism}, only {}", known.join(", ")))?;
         let lifetime_ms = match login {
             Login::Plain { user, password } => self.authenticate(format!("\0{user}\0{}", password.0)).await?.1,
             Login::Scram { hash, user, password, is_delegation_token } => {
@@ -77,7 +77,7 @@ impl Connection {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
         let answer = self.call(&request, version, PATIENCE, |fields| answers::authenticated(fields, version));
         let (code, message, challenge, lifetime_ms) = answer.await?;
-        check(code, || "the broker refuses the login".to_owned()).map_err(|error| {
+        check(code, || "SASL authentication failed".to_owned()).map_err(|error| {
             let is_refusal = ResponseError::try_from_code(code) == Some(ResponseError::SaslAuthenticationFailed);
             if is_refusal && !message.is_empty() { error.with_detail(message) } else { error }
         })?;

@@ -64,7 +64,7 @@ impl Connector {
                 let detail = error.detail.as_ref().map_or_else(String::new, |detail| format!(": {detail}"));
                 Err(Error { detail: Some(format!("{}{detail}", error.message)), message: what(), ..error })
             }
-            Err(_) => Err(Error::unavailable(what()).with_detail("it did not answer in time")),
+            Err(_) => Err(Error::unavailable(what()).with_detail("it did not respond in time")),
         }
     }
 
@@ -127,8 +127,10 @@ impl Connection {
         let range = self.versions.ranges.iter().find(|(key, ..)| *key == R::KEY);
         let common = range.map(|(_, min, max)| (oldest.max(*min), newest.min(*max)));
         common.filter(|(min, max)| min <= max).map(|(_, version)| version).ok_or_else(|| {
-            Error::new(Code::Unsupported, format!("this broker does not take requests of kind {}", R::KEY))
-                .with_detail(format!("Versions {oldest} to {newest} are known here, and it takes {range:?}."))
+            Error::new(Code::Unsupported, format!("the broker does not support requests with API key {}", R::KEY))
+                .with_detail(format!(
+                    "Weir supports versions {oldest} to {newest}; the broker reports (key, min, max) = {range:?}."
+                ))
         })
     }
 
@@ -160,16 +162,17 @@ impl Connection {
     ) -> Result<T> {
         self.correlation = self.correlation.wrapping_add(1);
         let frame = self.frame::<R>(version, body).map_err(|error| {
-            Error::internal(format!("a request of kind {} cannot be written", R::KEY)).with_detail(error.to_string())
+            Error::internal(format!("could not encode a request with API key {}", R::KEY))
+                .with_detail(error.to_string())
         })?;
         let has_tags = <R::Response as HeaderVersion>::header_version(version) >= 1;
         let answer = timeout(patience, self.exchange(frame, has_tags)).await;
-        let answer = answer.map_err(|_| Error::unavailable("a broker did not answer in time"))??;
+        let answer = answer.map_err(|_| Error::unavailable("a broker did not respond in time"))??;
         self.used = Instant::now();
         let mut fields = Fields::new(answer, R::header_version(version) >= 2);
         read(&mut fields).map_err(|_| {
-            Error::new(Code::Corrupt, "a broker's answer cannot be read")
-                .with_detail(format!("To a request of kind {} in version {version}.", R::KEY))
+            Error::new(Code::Corrupt, "could not decode a broker's response")
+                .with_detail(format!("The request had API key {} and version {version}.", R::KEY))
         })
     }
 
@@ -201,11 +204,11 @@ impl Connection {
         let answer = self.receive().await?;
         let mut header = Fields::new(answer.slice(..4), false);
         if header.i32().ok() != Some(self.correlation) {
-            return Err(Error::new(Code::Corrupt, "a broker has answered something else"));
+            return Err(Error::new(Code::Corrupt, "a broker's response has the wrong correlation id"));
         }
         // Newer headers end in tagged fields, of which there are none yet.
         let mut rest = Fields::new(answer.slice(4..), has_tags);
-        rest.end().map_err(|_| Error::new(Code::Corrupt, "a broker's answer cannot be read"))?;
+        rest.end().map_err(|_| Error::new(Code::Corrupt, "could not decode a broker's response"))?;
         Ok(rest.into_rest())
     }
 
@@ -213,8 +216,8 @@ impl Connection {
         let length = self.stream.read_i32().await.map_err(lost)?;
         let Some(length) = usize::try_from(length).ok().filter(|length| (4..=self.answer_bytes_max).contains(length))
         else {
-            return Err(Error::new(Code::Corrupt, "this is no answer of a Kafka broker")
-                .with_detail(format!("It would be {length} bytes long.")));
+            return Err(Error::new(Code::Corrupt, "the response is not from a Kafka broker")
+                .with_detail(format!("Its declared length is {length} bytes.")));
         };
         let mut answer = BytesMut::with_capacity(length);
         while answer.len() < length {
@@ -244,7 +247,7 @@ impl Connection {
             let oldest = ApiVersionsRequest::default();
             (code, versions) = self.call(&oldest, 0, patience, |fields| answers::versions(fields, 0)).await?;
         }
-        check(code, || "the broker does not say what it understands".to_owned())?;
+        check(code, || "could not get the broker's API versions".to_owned())?;
         self.versions = versions;
         Ok(())
     }

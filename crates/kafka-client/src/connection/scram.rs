@@ -31,7 +31,7 @@ impl Exchange {
     /// `extensions` is appended to the first message: a comma before each `name=value`.
     pub(super) fn new(hash: Scram, user: &str, extensions: &str) -> Result<Self> {
         let mut random = [0; 24];
-        SystemRandom::new().fill(&mut random).map_err(|_| Error::internal("there are no random numbers"))?;
+        SystemRandom::new().fill(&mut random).map_err(|_| Error::internal("could not generate a random nonce"))?;
         Ok(Self::with_nonce(hash, user, extensions, STANDARD.encode(random)))
     }
 
@@ -46,7 +46,7 @@ impl Exchange {
 
     /// The answer to the broker's challenge.
     pub(super) fn prove(&self, password: &str, challenge: &[u8]) -> Result<(String, Expected)> {
-        let wrong = || Error::new(Code::Corrupt, "the broker's challenge for the login cannot be read");
+        let wrong = || Error::new(Code::Corrupt, "could not parse the broker's SCRAM challenge");
         let challenge = std::str::from_utf8(challenge).map_err(|_| wrong())?;
         let field = |name: &str| challenge.split(',').find_map(|part| part.strip_prefix(name)).ok_or_else(wrong);
         let nonce = field("r=")?;
@@ -85,7 +85,7 @@ impl Expected {
         }
         Err(Error::new(
             Code::FailedPrecondition,
-            "the broker does not know the password: it may not be the one it claims to be",
+            "the broker's SCRAM signature is invalid, so its identity could not be verified",
         ))
     }
 }

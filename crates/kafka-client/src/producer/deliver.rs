@@ -63,7 +63,10 @@ pub(super) async fn deliver(client: Client, identity: Identity, leader: Option<i
         Ok(mut answered) => {
             for sent in group {
                 let outcome = answered.remove(&sent.partition).unwrap_or_else(|| {
-                    Outcome::Refused(Error::unavailable(format!("the broker says nothing of {}", sent.partition)), None)
+                    Outcome::Refused(
+                        Error::unavailable(format!("the broker's response omits {}", sent.partition)),
+                        None,
+                    )
                 });
                 parcels.push((sent, outcome));
             }
@@ -92,8 +95,10 @@ async fn write(
     for Sent { partition, parcel, epoch_bumps, .. } in group {
         let stamp = Stamp { epoch: identity.stamp.epoch + epoch_bumps, ..identity.stamp };
         let sealed = parcel.filled.seal(stamp, parcel.sequence, config.produce.compression);
-        batches
-            .insert(partition, sealed.map_err(|error| Error::internal(format!("a batch cannot be packed: {error}")))?);
+        batches.insert(
+            partition,
+            sealed.map_err(|error| Error::internal(format!("could not compress a batch: {error}")))?,
+        );
     }
     let topics = by_topic(batches.keys().copied(), |partition| {
         PartitionProduceData::default().with_index(partition.partition).with_records(Some(batches[partition].clone()))

@@ -41,7 +41,7 @@ pub(super) async fn run(client: Client, shared: Arc<Shared>) {
             Some(delivered) = driver.requests.join_next() => match delivered {
                 Ok(delivered) => driver.accept(delivered),
                 Err(error) => {
-                    let failure = Error::internal("a request was cut short").with_detail(error.to_string());
+                    let failure = Error::internal("a request was interrupted").with_detail(error.to_string());
                     let mut state = driver.shared.state.lock();
                     state.under_way -= 1;
                     state.failure = Some(failure);
@@ -147,7 +147,7 @@ impl Driver {
                         _ => None,
                     };
                     if let Some(halves) = halves {
-                        info!(partition = %sent.partition, "kafka takes smaller batches only");
+                        info!(partition = %sent.partition, "splitting a batch that kafka rejected as too large");
                         lane.batch_bytes_max = (lane.batch_bytes_max / 2).max(1024);
                         state.buffered_bytes += halves.iter().map(|half| half.filled.len()).sum::<usize>();
                         state.buffered_bytes = state.buffered_bytes.saturating_sub(sent.parcel.filled.len());

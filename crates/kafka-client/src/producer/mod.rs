@@ -277,6 +277,6 @@ impl Producer {
                 known.lanes.push(self.shared.open_lane(partition, self.client.config().produce.batch_bytes_max));
             }
         }
-        self.topics.get_mut(topic).ok_or_else(|| Error::internal("a topic was forgotten"))
+        self.topics.get_mut(topic).ok_or_else(|| Error::internal("a topic is missing from the producer's state"))
     }
 }

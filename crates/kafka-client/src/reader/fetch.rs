@@ -155,7 +155,7 @@ pub(super) async fn ask_for_records(
 async fn records(client: &Client, wanted: &Wanted, fetched: answers::Fetched) -> Result<Outcome> {
     let Wanted { partition, from, leader, .. } = wanted;
     let offset = from.offset;
-    match check(fetched.code, || format!("{partition} could not be read from offset {offset} on")) {
+    match check(fetched.code, || format!("{partition} could not be read from offset {offset}")) {
         Ok(()) => {
             // The leader has accepted the offset, so a position without a history is valid in the leader's log.
             let from = Position {

@@ -366,7 +366,7 @@ impl Reader {
     /// Applies the outcomes of a request.
     fn accept(&mut self, completed: Result<Completed, JoinError>) -> Result<()> {
         let Completed { step, outcomes } =
-            completed.map_err(|error| Error::internal("a fetch was cut short").with_detail(error.to_string()))?;
+            completed.map_err(|error| Error::internal("a fetch was interrupted").with_detail(error.to_string()))?;
         self.may_fetch = true;
         if let Some(count) = self.in_flight.get_mut(&step) {
             *count -= 1;

@@ -51,7 +51,7 @@ impl Header {
             _ => return Err(DecodeError(format!("its message format is {magic}, and only 0, 1 and 2 exist"))),
         };
         let length = usize::try_from(length).ok().filter(|length| length + PREFIX_BYTES >= bytes_min);
-        let length = length.ok_or_else(|| DecodeError("its length is impossible".to_owned()))? + PREFIX_BYTES;
+        let length = length.ok_or_else(|| DecodeError("its length is invalid".to_owned()))? + PREFIX_BYTES;
         if length > bytes.len() {
             return Ok(None);
         }
@@ -146,12 +146,12 @@ impl Records {
             Some(Compression::None) => packed,
             Some(compression) => match compression.unpack(&packed) {
                 Ok(unpacked) => unpacked.into(),
-                Err(error) => return Err(DecodeError(format!("it cannot be unpacked: {error}"))),
+                Err(error) => return Err(DecodeError(format!("it cannot be decompressed: {error}"))),
             },
-            None => return Err(DecodeError("it is compressed in an unknown way".to_owned())),
+            None => return Err(DecodeError("its compression codec is unknown".to_owned())),
         };
         let places = places(&bytes, &header, from, &mut repaired_headers);
-        let places = places.ok_or_else(|| DecodeError("its records are broken".to_owned()))?;
+        let places = places.ok_or_else(|| DecodeError("its records are malformed".to_owned()))?;
         Ok(Self { bytes, places, repaired_headers, header })
     }
 

@@ -140,7 +140,7 @@ fn unpack_snappy(bytes: &[u8], bytes_max: usize) -> io::Result<Vec<u8>> {
 }
 
 fn too_large(bytes_max: usize) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("it unpacks to more than {bytes_max} bytes"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("it decompresses to more than {bytes_max} bytes"))
 }
 
 #[cfg(test)]

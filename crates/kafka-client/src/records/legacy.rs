@@ -54,7 +54,7 @@ pub(super) fn parse(
     from: i64,
     check_crc: bool,
 ) -> Result<(Bytes, Vec<RecordLayout>), DecodeError> {
-    let broken = || DecodeError("its records are broken".to_owned());
+    let broken = || DecodeError("its records are malformed".to_owned());
     let message = message.slice(..header.bytes);
     if check_crc {
         let mut crc = flate2::Crc::new();
@@ -64,7 +64,7 @@ pub(super) fn parse(
         }
     }
     let compression = Compression::of_attributes(header.attributes);
-    let compression = compression.ok_or_else(|| DecodeError("it is compressed in an unknown way".to_owned()))?;
+    let compression = compression.ok_or_else(|| DecodeError("its compression codec is unknown".to_owned()))?;
     let bytes = if compression == Compression::None {
         message
     } else {
@@ -72,7 +72,7 @@ pub(super) fn parse(
         let (start, end) = value.ok_or_else(broken)?;
         let packed = &message[start as usize..end as usize];
         let unpacked = if header.magic == 0 { compression.unpack_format_0(packed) } else { compression.unpack(packed) };
-        unpacked.map_err(|error| DecodeError(format!("it cannot be unpacked: {error}")))?.into()
+        unpacked.map_err(|error| DecodeError(format!("it cannot be decompressed: {error}")))?.into()
     };
     let places = places(&bytes, header, from).ok_or_else(broken)?;
     Ok((bytes, places))

@@ -133,8 +133,8 @@ impl PathSearch<'_> {
             let algorithm = &certificate.fields().signature().oid;
             let name = DB.by_oid(algorithm).map_or_else(|| algorithm.to_string(), str::to_owned);
             Err(rejected(certificate, &format!("is signed with {name} in a form that is not supported")).with_hint(
-                "Issue it again. Supported are RSA with SHA-1 or SHA-2, RSA-PSS with a salt as long as the digest, \
-                 ECDSA with SHA-256 or SHA-384, and Ed25519.",
+                "Reissue it. The supported algorithms are RSA with SHA-1 or SHA-2, RSA-PSS with a salt as long \
+                 as the digest, ECDSA with SHA-256 or SHA-384, and Ed25519.",
             ))
         } else {
             Err(rejected(certificate, &format!("has no valid signature of '{}'", issuer.fields().subject())).with_hint(
@@ -199,7 +199,7 @@ fn check_ca(issuer: &Certificate, path: Path) -> Result<()> {
         return Err(rejected(issuer, "has issued a certificate but is not a CA"));
     };
     if constraints.path_len_constraint.is_some_and(|limit| path.intermediates > usize::from(limit)) {
-        return Err(rejected(issuer, "does not allow so many intermediate CAs"));
+        return Err(rejected(issuer, "does not allow this many intermediate CAs"));
     }
     check_signs_certificates(issuer)
 }

@@ -120,7 +120,7 @@ fn invalid_chains_are_rejected_with_the_reason_even_if_hosts_are_not_checked() {
         ("by-sub-expired", "'CN=Expired CA' expired at 2021-01-01T00:00:00Z"),
         ("by-sub-leaf", "'CN=Not a CA' has issued a certificate but is not a CA"),
         ("by-sub-v1", "'CN=Version 1 leaf' has issued a certificate but is not a CA"),
-        ("by-sub-deep", "'CN=Last CA' does not allow so many intermediate CAs"),
+        ("by-sub-deep", "'CN=Last CA' does not allow this many intermediate CAs"),
         // webpki alone accepts the next four.
         ("by-trusted-leaf", "'CN=Trusted leaf' has issued a certificate but is not a CA"),
         ("by-ca-no-signing", "'CN=Root without signing' has a key usage that does not allow issuing certificates"),

@@ -32,20 +32,24 @@ fn a_server_does_not_start_with_files_that_would_get_it_nowhere() {
     let store = ca.issue("store");
     let refusal = |security: Security| security.open(&Whom::STORE).unwrap_err();
     assert!(Security::default().open(&Whom::STORE).unwrap().is_none());
-    assert!(refusal(Security { ca: None, ..store.clone() }).message.contains("are needed together"));
+    assert!(refusal(Security { ca: None, ..store.clone() }).message.contains("must be set together"));
     assert_eq!(
         refusal(ca.issue("jobmanager/1")).message,
-        "this is the stream store, but its certificate is that of jobmanager/1"
+        "this is the stream store, but its certificate was issued for jobmanager/1"
     );
     assert!(
-        refusal(Security { ca: Some(other.layout.ca()), ..store.clone() }).message.contains("is not valid by the CA")
+        refusal(Security { ca: Some(other.layout.ca()), ..store.clone() })
+            .message
+            .contains("failed validation against the CA")
     );
     assert!(refusal(Security { key: Some(ca.layout.ca_key()), ..store.clone() }).message.contains("is not the key of"));
-    assert!(refusal(Security { key: Some(ca.layout.ca()), ..store.clone() }).message.ends_with("holds no private key"));
+    assert!(
+        refusal(Security { key: Some(ca.layout.ca()), ..store.clone() }).message.ends_with("contains no private key")
+    );
     assert!(
         refusal(Security { ca: Some(ca.layout.admin_token()), ..store.clone() })
             .message
-            .ends_with("holds no certificate")
+            .ends_with("contains no certificate")
     );
     ca.authority.issue_until(&NodeName::Store, &[], SystemTime::now() - Duration::from_hours(1)).unwrap();
     assert!(refusal(store).detail.unwrap().contains("expired"));

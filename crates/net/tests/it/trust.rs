@@ -32,7 +32,7 @@ async fn behind_a_proxy_local_users_are_nobody() {
 
     let unsecured = Server::start(None).await;
     let error = unsecured.dial(Whom::Nodes, distrustful.credentials()).await.unwrap_err();
-    assert_eq!(error.detail.as_deref(), Some("what answers there does not speak TLS"));
+    assert_eq!(error.detail.as_deref(), Some("the server at that address does not use TLS"));
     let (peer, _) = unsecured.sees(ca.node("jobmanager/1").credentials()).await;
     assert_eq!((peer.secured, peer.tls), (false, false), "who trusts local admins reaches their servers");
 }
@@ -45,7 +45,7 @@ async fn a_dial_reaches_only_whom_it_is_for() {
     for (whom, called) in [(Whom::JobManagers, "a JobManager"), (other.into(), "TaskManager tm-2")] {
         let error = server.dial(whom, ca.client()).await.unwrap_err();
         assert_eq!(error.message, format!("could not reach {called} at {}", server.address));
-        assert_eq!(error.detail.as_deref(), Some("what answers there has the certificate of taskmanager/tm-1"));
+        assert_eq!(error.detail.as_deref(), Some("the server at that address has the certificate of taskmanager/tm-1"));
         assert!(Dial::is_distrust(&error));
     }
 }
@@ -60,7 +60,7 @@ async fn another_clusters_certificates_count_at_neither_end() {
     let both = [&theirs, &ours].map(|ca| std::fs::read_to_string(ca.layout.ca()).unwrap()).concat();
     std::fs::write(theirs.layout.ca(), both).unwrap();
     let error = server.dial(Whom::STORE, theirs.node("jobmanager/1").credentials()).await.unwrap_err();
-    assert_eq!(error.detail.as_deref(), Some("it refuses the certificate of this process: UnknownCA"));
+    assert_eq!(error.detail.as_deref(), Some("the server rejected the certificate of this process: UnknownCA"));
 }
 
 #[tokio::test]

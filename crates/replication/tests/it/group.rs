@@ -284,7 +284,7 @@ async fn nobody_is_removed_without_whom_no_majority_would_answer() {
         let needed = if leader == 1 { 2 } else { 1 };
         match group.node(leader).change_members(MemberChange::Remove(id(needed))).await {
             Err(Error::ChangeRefused(why)) => {
-                let expected = format!("without member {needed} there would be no majority of members that answer");
+                let expected = format!("without member {needed}, the reachable members would not form a majority");
                 break assert_eq!(why, expected);
             }
             // The other one leads by now.
@@ -305,7 +305,8 @@ async fn a_member_that_has_caught_up_and_gone_gets_no_vote() {
     quick(&mut config);
     group.network.isolate(2);
     group.add(config);
-    let late = Err(Error::ChangeRefused("member 2 has not caught up in time and stays without a vote".to_owned()));
+    let late =
+        Err(Error::ChangeRefused("member 2 has not caught up in time and remains a non-voting member".to_owned()));
     assert_eq!(group.node(1).change_members(MemberChange::Add(id(2))).await, late);
     group.network.heal(2);
     group.seen(&[1], 2, |member| member.lag == Some(0)).await;

@@ -162,14 +162,14 @@ async fn an_added_member_that_never_comes_gets_no_vote_and_costs_nothing() {
     }
     propose(&node, 1, 20).await;
     let refused = node.change_members(MemberChange::Add(id(3))).await;
-    assert_eq!(refused, Err(Error::ChangeRefused("another one is under way".to_owned())));
+    assert_eq!(refused, Err(Error::ChangeRefused("another change is in progress".to_owned())));
     node.stop().await;
     assert_eq!(adding.await.unwrap(), Err(Error::OutcomeUnknown));
 
     let quick = Config { tick: Duration::from_millis(2), ..config(1, &[1]) };
     let node = Node::start(quick, dir.path(), Ledger::default(), Alone).unwrap();
     node.serving().await.unwrap();
-    let late = "member 2 has not caught up in time and stays without a vote";
+    let late = "member 2 has not caught up in time and remains a non-voting member";
     let refused = node.change_members(MemberChange::Add(id(2))).await;
     assert_eq!(refused, Err(Error::ChangeRefused(late.to_owned())));
     node.stop().await;
@@ -191,7 +191,7 @@ async fn the_only_member_cannot_be_removed() {
     let node = start_alone(dir.path()).unwrap();
     node.serving().await.unwrap();
     let refused = node.change_members(MemberChange::Remove(id(1))).await;
-    let only = "it would remove the only member that votes";
+    let only = "it would remove the only voting member";
     assert_eq!(refused, Err(Error::ChangeRefused(only.to_owned())));
     propose(&node, 0, 1).await;
 }

@@ -43,12 +43,18 @@ impl RequestCheck {
         }
         let host = text(HOST);
         if let Some(host) = host.filter(|host| !self.is_own(host)) {
-            return refused(format!("this server is not known as {host:?}"), "Add the name to http.hosts.");
+            return refused(
+                format!("host name {host:?} is not allowed for this server"),
+                "Add the name to http.hosts.",
+            );
         }
         let is_known =
             |origin: &str| origin.split_once("://").is_some_and(|(_, of)| Some(of) == host || self.is_listed(of));
         if let Some(origin) = text(ORIGIN).filter(|origin| !is_known(origin)) {
-            return refused(format!("pages of {origin:?} may not call this server"), "Add their host to http.hosts.");
+            return refused(
+                format!("requests from origin {origin:?} are not allowed"),
+                "Add the origin's host to http.hosts.",
+            );
         }
         let kind = text(CONTENT_TYPE).and_then(|kind| kind.split(';').next()).unwrap_or_default();
         // Scripts say what `curl -d` does, or nothing.
@@ -56,7 +62,7 @@ impl RequestCheck {
         if method.is_safe() || is_script || kind.trim().eq_ignore_ascii_case("application/json") {
             return Ok(());
         }
-        refused("a request that changes something must be JSON".to_owned(), "Send `Content-Type: application/json`.")
+        refused("a request that modifies state must be JSON".to_owned(), "Send `Content-Type: application/json`.")
     }
 
     /// Routes that show all namespaces, for local admins, nodes, and who has the token for metrics.
@@ -109,7 +115,7 @@ async fn monitors(
     // One that sends a token has not been screened as a page.
     let is_inside = is_insider(peer) && (!peer.secured || !head.headers.contains_key(AUTHORIZATION));
     if !is_inside && !request_check.is_for_metrics(bearer(peer, &head.headers)?).await {
-        return Err(HttpError(Error::new(Code::Unauthenticated, "this takes the token in http.metrics_token_file")));
+        return Err(HttpError(Error::new(Code::Unauthenticated, "the token in http.metrics_token_file is required")));
     }
     Ok(next.run(Request::from_parts(head, body)).await)
 }
@@ -123,14 +129,15 @@ pub fn bearer(peer: &Peer, headers: &HeaderMap) -> Result<Option<Secret>> {
     let refused = |why: &str, hint: &str| Error::new(Code::Unauthenticated, why).with_hint(hint);
     if !peer.tls && !peer.is_loopback() {
         return Err(refused(
-            "a token is taken over TLS only",
-            "Use TLS, and have this token revoked: it has travelled in the clear.",
+            "tokens are accepted only over TLS",
+            "Use TLS, and have this token revoked: it was sent unencrypted.",
         ));
     }
     let token = value.to_str().ok().and_then(|value| value.split_once(' '));
     let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let (_, token) =
-        token.ok_or_else(|| refused("the login is no bearer token", "Send `Authorization: Bearer TOKEN`."))?;
+    let (_, token) = token.ok_or_else(|| {
+        refused("the Authorization header is not a bearer token", "Send `Authorization: Bearer TOKEN`.")
+    })?;
     Ok(Some(Secret::new(token.trim())))
 }
 

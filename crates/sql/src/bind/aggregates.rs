@@ -99,7 +99,7 @@ impl Context<'_> {
     pub(super) fn aggregate(self, aggregate: Aggregate, name: &str, arguments: Arguments<'_>) -> Result<Value> {
         let Some(calls) = self.calls else {
             return Err(invalid(self.at, format!("the aggregate {name} cannot be used here"))
-                .with_hint("Aggregates stand in SELECT and HAVING, and not within each other."));
+                .with_hint("Aggregates are allowed in SELECT and HAVING, and cannot be nested."));
         };
         let collect = |call: Call| {
             let mut calls = calls.borrow_mut();
@@ -141,11 +141,11 @@ impl Context<'_> {
             several @ [_, ..] if function == AggregateFunction::Count => Some(self.side_by_side(name, several)?),
             _ => {
                 let takes = match aggregate {
-                    Aggregate::Joined => "a text and a separator",
+                    Aggregate::Joined => "a string and a separator",
                     Aggregate::Percentile => "a number, and a fraction or an ARRAY of them",
                     Aggregate::Function(_) | Aggregate::Multiset => "one argument",
                 };
-                let what = format!("{name} of {} arguments", args.len());
+                let what = format!("{name} with {} arguments", args.len());
                 return Err(unsupported(self.at, what, format!("It takes {takes}.")));
             }
         };
@@ -223,9 +223,9 @@ impl Context<'_> {
             ([], order) => order,
             ([FunctionArgumentClause::OrderBy(order)], []) => order,
             ([FunctionArgumentClause::OrderBy(_)], _) => {
-                return Err(invalid(self.at, format!("{name} has ORDER BY twice")).with_hint("Leave one out."));
+                return Err(invalid(self.at, format!("{name} has ORDER BY twice")).with_hint("Remove one of them."));
             }
-            _ => return Err(unsupported(self.at, "this clause within the arguments", "Leave it out.")),
+            _ => return Err(unsupported(self.at, "this clause within the arguments", "Remove it.")),
         };
         let is_list = matches!(
             Aggregate::named(name),
@@ -235,7 +235,7 @@ impl Context<'_> {
             !order.is_empty() && !is_list,
             self.at,
             &format!("ORDER BY in {name}"),
-            "LISTAGG and ARRAY_AGG take it.",
+            "Only LISTAGG and ARRAY_AGG accept it.",
         )?;
         Ok(order)
     }
@@ -262,7 +262,7 @@ impl Context<'_> {
             parts.push(key);
         }
         if distinct {
-            return Err(invalid(self.at, format!("{name} with DISTINCT is ordered by something else than its value"))
+            return Err(invalid(self.at, format!("{name} with DISTINCT can only be ordered by its argument"))
                 .with_hint(format!("Write {name}(DISTINCT x ORDER BY x), or group the rows by the value first.")));
         }
         parts.push(value);
@@ -274,11 +274,11 @@ impl Context<'_> {
         let (mut parts, mut present, mut whole) = (vec![lit("NULL")], Vec::new(), Vec::new());
         for value in values {
             let FunctionArgExpr::Expr(expr) = value else {
-                return Err(invalid(self.at, format!("{name} does not take * beside a value")));
+                return Err(invalid(self.at, format!("{name} does not take * together with other arguments")));
             };
             let value = self.bind(expr)?;
             if value.data_type == DataType::Null {
-                return Err(invalid(self.at, format!("{name} does not tell values of {} apart", value.type_name())));
+                return Err(invalid(self.at, format!("{name} cannot compare values of type {}", value.type_name())));
             }
             if value.nullable {
                 present.push(value.expr.clone().is_not_null());
@@ -318,7 +318,7 @@ impl Context<'_> {
         match value.as_literal() {
             Some(ScalarValue::Utf8(Some(_))) => Ok(value),
             _ => {
-                let what = format!("{name} with a separator that is no text literal");
+                let what = format!("{name} with a separator that is not a string literal");
                 Err(unsupported(start(expr.span(), self.at), what, format!("Write {name}(x, ', ').")))
             }
         }

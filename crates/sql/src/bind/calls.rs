@@ -41,7 +41,7 @@ impl Context<'_> {
         if let Some(value) = self.respelled(&name, function)? {
             return Ok(value);
         }
-        refuse_if(*parameters != FunctionArguments::None, self.at, "a function with parameters", "Leave them out.")?;
+        refuse_if(*parameters != FunctionArguments::None, self.at, "a function with parameters", "Remove them.")?;
         let order = self.order_within(&name, args, within_group)?;
         let (distinct, args) = self.arguments(args)?;
         let arguments = Arguments { distinct, values: &args, order, filter: filter.as_deref() };
@@ -58,8 +58,8 @@ impl Context<'_> {
         if let Some(aggregate) = Aggregate::named(&name) {
             return self.aggregate(aggregate, &name, arguments);
         }
-        refuse_if(filter.is_some(), self.at, &format!("FILTER on {name}"), "Only aggregates take it; use CASE.")?;
-        refuse_if(distinct, self.at, &format!("DISTINCT in {name}"), "Only aggregates take it.")?;
+        refuse_if(filter.is_some(), self.at, &format!("FILTER on {name}"), "Only aggregates accept it; use CASE.")?;
+        refuse_if(distinct, self.at, &format!("DISTINCT in {name}"), "Only aggregates accept it.")?;
         if ["TUMBLE", "HOP", "SESSION", "CUMULATE"].contains(&name.as_str()) {
             return Err(invalid(self.at, format!("the window {name} cannot be used here")).with_hint(
                 "Write GROUP BY TUMBLE(ts, INTERVAL '10' SECOND), or FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), \
@@ -81,7 +81,7 @@ impl Context<'_> {
         let list = match args {
             FunctionArguments::None => return Ok((false, Vec::new())),
             FunctionArguments::Subquery(_) => {
-                return Err(unsupported(self.at, "a subquery as an argument", "Put it in parentheses of its own."));
+                return Err(unsupported(self.at, "a subquery as an argument", "Enclose it in its own parentheses."));
             }
             FunctionArguments::List(list) => list,
         };
@@ -91,7 +91,7 @@ impl Context<'_> {
             .map(|arg| match arg {
                 FunctionArg::Unnamed(arg) => Ok(arg),
                 FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-                    Err(unsupported(self.at, "a named argument", "Give the arguments in order."))
+                    Err(unsupported(self.at, "a named argument", "Pass the arguments by position."))
                 }
             })
             .collect::<Result<_>>()?;
@@ -140,7 +140,10 @@ impl Context<'_> {
             }
             ("GREATEST" | "LEAST", [_, ..]) => {
                 if let Some(nested) = values.iter().find(|value| value.data_type.is_nested()) {
-                    return Err(invalid(self.at, format!("{name} does not compare values of {}", nested.type_name())));
+                    return Err(invalid(
+                        self.at,
+                        format!("{name} cannot compare values of type {}", nested.type_name()),
+                    ));
                 }
                 let (values, _) = self.unify(values, name)?;
                 self.call(name, values)
@@ -154,7 +157,7 @@ impl Context<'_> {
             ("RAND_INTEGER", [_, _]) => self.call("$rand_integer", values),
             ("CURRENT_WATERMARK", _) => self.current_watermark(values),
             ("SOURCE_WATERMARK", _) => Err(invalid(self.at, "SOURCE_WATERMARK cannot be used here")
-                .with_hint("It stands alone: WATERMARK FOR ts AS SOURCE_WATERMARK().")),
+                .with_hint("It must be the whole watermark expression: WATERMARK FOR ts AS SOURCE_WATERMARK().")),
             ("UCASE", [_]) => self.call("upper", values),
             ("LCASE", [_]) => self.call("lower", values),
             ("ROW", _) => self.row_of(values),
@@ -186,11 +189,11 @@ impl Context<'_> {
             self.navigation.is_some(),
             self.at,
             "CURRENT_WATERMARK in MATCH_RECOGNIZE",
-            "Select it in a query before.",
+            "Compute it in a subquery.",
         )?;
         if !matches!(values.as_slice(), [time] if Role::of(&time.expr, self.scope.columns).is_event_time()) {
-            return Err(invalid(self.at, "CURRENT_WATERMARK takes a column of event time")
-                .with_hint("Name a column that a WATERMARK follows, passed on as it is, or window_time."));
+            return Err(invalid(self.at, "CURRENT_WATERMARK requires an event time column")
+                .with_hint("Use an unmodified column that has a WATERMARK, or window_time."));
         }
         self.call("$current_watermark", values)
     }
@@ -330,9 +333,8 @@ impl Context<'_> {
     fn truncated(self, unit: &ast::Expr, time: &ast::Expr) -> Result<Value> {
         let (unit, time) = (self.bind(unit)?, self.bind(time)?);
         let Some(ScalarValue::Utf8(Some(name))) = unit.as_literal() else {
-            return Err(
-                invalid(self.at, "DATE_TRUNC takes the unit as a text").with_hint("Write DATE_TRUNC('month', ts).")
-            );
+            return Err(invalid(self.at, "DATE_TRUNC requires the unit as a string")
+                .with_hint("Write DATE_TRUNC('month', ts)."));
         };
         let unit = self.unit(name)?;
         let floor = |time: Value| match types::is_instant(&time.data_type) {

@@ -162,13 +162,13 @@ impl Context<'_> {
         }
         // Through the session's time zone where TIMESTAMP_LTZ meets anything that shows local time.
         if types::is_instant(&from) && !types::is_instant(target) {
-            let DataType::Timestamp(unit, _) = from else { return Err(invalid(self.at, "not an instant")) };
+            let DataType::Timestamp(unit, _) = from else { return Err(invalid(self.at, "expected a TIMESTAMP_LTZ")) };
             let local = self.udf("$to_local", vec![expr, lit(self.time_zone)])?;
             return self.convert_or_done(Value::new(local, DataType::Timestamp(unit, None), nullable), target, attempt);
         }
         // A text may have an offset of its own, which counts more.
         if from != DataType::Utf8 && !types::is_instant(&from) && types::is_instant(target) {
-            let DataType::Timestamp(unit, _) = target else { return Err(invalid(self.at, "not an instant")) };
+            let DataType::Timestamp(unit, _) = target else { return Err(invalid(self.at, "expected a TIMESTAMP_LTZ")) };
             let local = DataType::Timestamp(*unit, None);
             let value = self.convert_or_done(Value::new(expr, from, nullable), &local, attempt)?;
             let instant = self.udf("$from_local", vec![value.expr, lit(self.time_zone)])?;

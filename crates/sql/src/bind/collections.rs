@@ -21,7 +21,7 @@ impl Context<'_> {
                 let (array, element) = match types::common(elements, &element.data_type) {
                     Some(common) => (self.with_elements(array.clone(), &common)?, self.cast(element.clone(), &common)?),
                     None => {
-                        let what = format!("{name} of {} and {}", array.type_name(), element.type_name());
+                        let what = format!("{name} cannot combine {} and {}", array.type_name(), element.type_name());
                         return Err(invalid(self.at, what).with_hint("CAST the element to the array's type."));
                     }
                 };
@@ -31,14 +31,17 @@ impl Context<'_> {
                 let elements =
                     values.iter().map(|array| self.element_type(name, array).cloned()).collect::<Result<Vec<_>>>()?;
                 let Some(common) = types::common_all(elements.iter()) else {
-                    return Err(invalid(self.at, format!("{name} of arrays of {}", types::list(&elements)))
-                        .with_hint("CAST them to one type."));
+                    return Err(invalid(
+                        self.at,
+                        format!("{name} cannot combine arrays of {}", types::list(&elements)),
+                    )
+                    .with_hint("CAST them to a common type."));
                 };
                 let arrays = values.iter().map(|array| self.with_elements(array.clone(), &common));
                 self.call(name, arrays.collect::<Result<_>>()?)?
             }
             ("$MAP", []) => {
-                return Err(unsupported(self.at, "an empty MAP", "Give it an entry, so that it has a type."));
+                return Err(unsupported(self.at, "an empty MAP", "Add an entry so that its type can be inferred."));
             }
             ("$MAP", _) => self.map(values)?,
             _ => return Ok(None),
@@ -63,7 +66,9 @@ impl Context<'_> {
     /// `MAP[key, value, …]`
     fn map(self, values: &[Value]) -> Result<Value> {
         if !values.len().is_multiple_of(2) {
-            return Err(invalid(self.at, "a MAP has a value for every key").with_hint("Write MAP['a', 1, 'b', 2]."));
+            return Err(
+                invalid(self.at, "a MAP requires a value for every key").with_hint("Write MAP['a', 1, 'b', 2].")
+            );
         }
         let every_other = |from: usize| values.iter().skip(from).step_by(2).cloned().collect::<Vec<Value>>();
         let (keys, key) = self.unify(every_other(0), "MAP")?;
@@ -74,7 +79,7 @@ impl Context<'_> {
             values = values.into_iter().map(|null| self.cast(null, &value)).collect::<Result<_>>()?;
         }
         if key == DataType::Null {
-            return Err(invalid(self.at, "a key of a MAP is NULL"));
+            return Err(invalid(self.at, "a MAP key cannot be NULL"));
         }
         let entries = keys.into_iter().zip(values).flat_map(|(key, value)| [key.expr, value.expr]).collect();
         let fields = vec![Field::new("keys", key, false), Field::new("values", value, true)];

@@ -49,7 +49,7 @@ impl Context<'_> {
         let (time, lengths) = arguments.split_first().ok_or_else(malformed)?;
         let place = start(time.span(), self.at);
         let bound = self.bind(time)?;
-        let no_column = || invalid(place, format!("{time} is no time attribute")).with_hint(example(name));
+        let no_column = || invalid(place, format!("{time} is not a time attribute")).with_hint(example(name));
         let index = column_index(&bound.expr).ok_or_else(no_column)?;
         check_time(&self.scope.columns[index], place)?;
         let offset = |expr: Option<&&ast::Expr>| match expr {
@@ -76,11 +76,11 @@ impl Context<'_> {
         let called = format!("{name}_{border}");
         let grouped = self.group_window.ok_or_else(|| {
             invalid(self.at, format!("{called} without GROUP BY {name}(…)"))
-                .with_hint(format!("{called} stands in SELECT and HAVING of a query that groups by {name}(…)."))
+                .with_hint(format!("{called} is allowed in SELECT and HAVING of a query that groups by {name}(…)."))
         })?;
         if self.window_of(name, arguments)? != (grouped.window, grouped.time) {
-            return Err(invalid(self.at, format!("{called} is of another window than GROUP BY"))
-                .with_hint(format!("Give it the arguments of {name} in GROUP BY.")));
+            return Err(invalid(self.at, format!("{called} does not match the window in GROUP BY"))
+                .with_hint(format!("Use the same arguments as {name} in GROUP BY.")));
         }
         let by_clock = self.scope.columns[grouped.first + 2].role == Role::WindowProctime;
         match border {
@@ -88,9 +88,9 @@ impl Context<'_> {
             "END" => Ok(self.column(grouped.first + 1)),
             "ROWTIME" if !by_clock => Ok(self.column(grouped.first + 2)),
             "PROCTIME" if by_clock => self.call("proctime", Vec::new()),
-            "ROWTIME" => Err(invalid(self.at, format!("{called} is for windows of event time"))
+            "ROWTIME" => Err(invalid(self.at, format!("{called} requires an event time window"))
                 .with_hint(format!("Write {name}_PROCTIME."))),
-            _ => Err(invalid(self.at, format!("{called} is for windows of processing time"))
+            _ => Err(invalid(self.at, format!("{called} requires a processing time window"))
                 .with_hint(format!("Write {name}_ROWTIME."))),
         }
     }
@@ -99,10 +99,10 @@ impl Context<'_> {
 /// Refuses a column that windows cannot be over.
 pub(crate) fn check_time(time: &Column, place: Location) -> Result<()> {
     if !time.role.is_event_time() && !time.role.is_processing_time() {
-        return Err(invalid(place, format!("column {} is no time attribute", time.name))
-            .with_detail(format!("It is {}, but no watermark follows it.", types::name(&time.data_type)))
+        return Err(invalid(place, format!("column {} is not a time attribute", time.name))
+            .with_detail(format!("It is {}, but has no watermark.", types::name(&time.data_type)))
             .with_hint(
-                "Declare WATERMARK FOR it on the table, and pass it on as it is; or use a column AS PROCTIME().",
+                "Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().",
             ));
     }
     Ok(())
@@ -113,7 +113,7 @@ pub(crate) fn positive(expr: &ast::Expr, what: &str, at: Location) -> Result<i64
     let place = start(expr.span(), at);
     let ms = interval_ms(expr, place)?;
     if ms <= 0 {
-        return Err(invalid(place, format!("the {what} of a window is longer than nothing")));
+        return Err(invalid(place, format!("the {what} of a window must be positive")));
     }
     Ok(ms)
 }
@@ -132,6 +132,6 @@ pub(crate) fn multiple(size_ms: i64, step_ms: i64, at: Location) -> Result<()> {
     if size_ms % step_ms == 0 {
         return Ok(());
     }
-    Err(invalid(at, format!("the size of {size_ms} ms is no multiple of the step of {step_ms} ms"))
-        .with_hint("Flink asks for the same; the order is step, then size."))
+    Err(invalid(at, format!("the size of {size_ms} ms is not a multiple of the step of {step_ms} ms"))
+        .with_hint("Flink has the same requirement; the order is step, then size."))
 }

@@ -87,7 +87,7 @@ impl Grouping {
                 if parts.len() > SETS_MAX.ilog2() as usize {
                     let place = start(group.span(), cx.at);
                     let what = format!("a CUBE of more than {SETS_MAX} grouping sets");
-                    return Err(unsupported(place, what, "Name those that you need: GROUPING SETS (…)."));
+                    return Err(unsupported(place, what, "List the sets that you need: GROUPING SETS (…)."));
                 }
                 // From all parts down to none, as in a binary number whose first digit is the first part.
                 let chosen = |subset: u32| {
@@ -157,18 +157,18 @@ impl Context<'_> {
     pub(crate) fn grouping_call(self, name: &str, arguments: &[&ast::Expr]) -> Result<Value> {
         let Some(grouping) = self.grouping.filter(|_| self.calls.is_some()) else {
             return Err(invalid(self.at, format!("{name} cannot be used here"))
-                .with_hint(format!("{name} stands in SELECT and HAVING of a query with GROUP BY.")));
+                .with_hint(format!("{name} is allowed in SELECT and HAVING of a query with GROUP BY.")));
         };
         if (name == "GROUP_ID") != arguments.is_empty() {
-            let takes = if name == "GROUP_ID" { "no arguments" } else { "what is grouped by" };
+            let takes = if name == "GROUP_ID" { "no arguments" } else { "one or more GROUP BY expressions" };
             return Err(invalid(self.at, format!("{name} takes {takes}")));
         }
         let plain = Self { calls: None, ..self };
         let keys = arguments.iter().map(|argument| {
             let value = plain.bind(argument)?;
             grouping.keys.iter().position(|key| key.value.expr == value.expr).ok_or_else(|| {
-                invalid(start(argument.span(), self.at), format!("{argument} is not grouped by"))
-                    .with_hint(format!("{name} takes expressions of GROUP BY."))
+                invalid(start(argument.span(), self.at), format!("{argument} does not appear in GROUP BY"))
+                    .with_hint(format!("The arguments of {name} must be GROUP BY expressions."))
             })
         });
         let keys = keys.collect::<Result<Vec<usize>>>()?;

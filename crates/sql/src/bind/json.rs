@@ -57,12 +57,12 @@ impl Context<'_> {
     /// The text and the path, which is checked if it is a literal.
     fn document(self, text: &ast::Expr, path: &ast::Expr) -> Result<Vec<Expr>> {
         let mut exprs = Vec::with_capacity(7);
-        for (part, what) in [(text, "a text"), (path, "a path")] {
+        for (part, what) in [(text, "a document"), (path, "a path")] {
             let value = self.bind(part)?;
             let at = start(part.span(), self.at);
             if !matches!(value.data_type, DataType::Utf8 | DataType::Null) {
                 let found = value.type_name();
-                return Err(invalid(at, format!("a JSON function takes {what} that is a STRING, not {found}")));
+                return Err(invalid(at, format!("a JSON function requires {what} of type STRING, not {found}")));
             }
             exprs.push(self.cast(value, &DataType::Utf8)?.expr);
         }
@@ -70,7 +70,7 @@ impl Context<'_> {
             && let Err(error) = weir_functions::check_json_path(text)
         {
             return Err(invalid(start(path.span(), self.at), plain(&error))
-                .with_hint("Paths are like '$.a.b[0]', '$[''a key'']', 'lax $.list[*].name'."));
+                .with_hint("Example paths: '$.a.b[0]', '$[''a key'']', 'lax $.list[*].name'."));
         }
         Ok(exprs)
     }
@@ -78,7 +78,7 @@ impl Context<'_> {
     /// The type of `RETURNING`: STRING or one of these.
     fn returned(self, returned: &ast::Expr, others: &[DataType]) -> Result<DataType> {
         let ast::Expr::Cast { data_type, .. } = returned else {
-            return Err(invalid(self.at, "RETURNING names a type"));
+            return Err(invalid(self.at, "RETURNING requires a type"));
         };
         let target = data_type::cast_type(data_type, self.at)?.data_type;
         if target == DataType::Utf8 || others.contains(&target) {
@@ -88,7 +88,7 @@ impl Context<'_> {
         Err(unsupported(
             self.at,
             format!("RETURNING {}", types::name(&target)),
-            format!("It takes STRING, {}; CAST the result.", names.join(", ")),
+            format!("Supported types are STRING, {}; CAST the result.", names.join(", ")),
         ))
     }
 
@@ -115,7 +115,7 @@ impl Context<'_> {
             for key in keys {
                 let value = self.bind(key)?;
                 if !matches!(value.as_literal(), Some(ScalarValue::Utf8(Some(_)))) {
-                    return Err(invalid(start(key.span(), self.at), "a key of JSON_OBJECT is a text literal"));
+                    return Err(invalid(start(key.span(), self.at), "a key of JSON_OBJECT must be a string literal"));
                 }
                 exprs.push(value.expr);
             }

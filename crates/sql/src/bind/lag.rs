@@ -43,7 +43,7 @@ impl Context<'_> {
             _ => return Err(wrong("takes a value, a number of rows and a default")),
         };
         if window.order.is_empty() {
-            return Err(wrong("needs an order"));
+            return Err(wrong("requires ORDER BY"));
         }
         let frame = match name {
             "LAG" => Frame::Rows { preceding: Some(rows.into()) },
@@ -128,16 +128,18 @@ impl Context<'_> {
     }
 
     fn rows(self, expr: &ast::Expr) -> Result<u32> {
-        let wrong =
-            |_| invalid(start(expr.span(), self.at), format!("{expr} is no number of rows")).with_hint("Write it out.");
+        let wrong = |_| {
+            invalid(start(expr.span(), self.at), format!("{expr} is not a valid row count"))
+                .with_hint("Use an integer literal.")
+        };
         expr.to_string().parse().map_err(wrong)
     }
 
     fn positive(self, name: &str, expr: &ast::Expr) -> Result<NonZeroU64> {
         let (place, text) = (start(expr.span(), self.at), expr.to_string());
         text.parse().map_err(|_| match text.parse::<f64>() {
-            Ok(_) => invalid(place, format!("{name} takes a whole number from 1 on, not {expr}")),
-            Err(_) => unsupported(place, format!("{name} with a number that is no literal"), "Write it out."),
+            Ok(_) => invalid(place, format!("{name} requires a positive integer, not {expr}")),
+            Err(_) => unsupported(place, format!("{name} with a non-literal number"), "Use an integer literal."),
         })
     }
 }

@@ -14,11 +14,11 @@ impl Context<'_> {
     pub(super) fn value(self, value: &ast::Value) -> Result<Value> {
         let scalar = match value {
             ast::Value::Number(text, false) => number(text).ok_or_else(|| {
-                invalid(self.at, format!("{text} has more digits than any number type holds"))
+                invalid(self.at, format!("{text} has too many digits for any numeric type"))
                     .with_hint("DECIMAL has 38 digits at most.")
             })?,
             ast::Value::Number(text, true) => {
-                return Err(invalid(self.at, format!("{text}L is not a number")).with_hint("Leave the L out."));
+                return Err(invalid(self.at, format!("{text}L is not a number")).with_hint("Remove the L suffix."));
             }
             ast::Value::SingleQuotedString(text)
             | ast::Value::NationalStringLiteral(text)
@@ -28,13 +28,13 @@ impl Context<'_> {
             ast::Value::Null => ScalarValue::Null,
             ast::Value::HexStringLiteral(digits) => match from_hex(digits) {
                 Some(bytes) => ScalarValue::Binary(Some(bytes)),
-                None => return Err(invalid(self.at, "a hexadecimal literal has an even number of hex digits")),
+                None => return Err(invalid(self.at, "a hexadecimal literal must have an even number of hex digits")),
             },
             ast::Value::DoubleQuotedString(text) => {
                 return Err(invalid(self.at, format!("\"{text}\" is quoted with double quotes"))
-                    .with_hint("Quote texts with '…' and identifiers with `…`."));
+                    .with_hint("Quote strings with '…' and identifiers with `…`."));
             }
-            other => return Err(unsupported(self.at, format!("the literal {other}"), "Write a text as '…'.")),
+            other => return Err(unsupported(self.at, format!("the literal {other}"), "Write a string as '…'.")),
         };
         Ok(Value::literal(scalar))
     }
@@ -43,7 +43,7 @@ impl Context<'_> {
     pub(super) fn typed_string(self, typed: &ast::TypedString) -> Result<Value> {
         let ast::TypedString { data_type, value, uses_odbc_syntax: _ } = typed;
         let ast::Value::SingleQuotedString(text) = &value.value else {
-            return Err(invalid(self.at, "expected a text in single quotes"));
+            return Err(invalid(self.at, "expected a string in single quotes"));
         };
         let target = crate::syntax::data_type::cast_type(data_type, self.at)?.data_type;
         let target = match target {

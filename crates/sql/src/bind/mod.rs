@@ -154,7 +154,8 @@ impl<'a> Context<'a> {
         let (what, hint) = match expr {
             _ if is_subquery(expr) => (
                 "a subquery here",
-                "It stands in SELECT, ON, WHERE and HAVING. Select it in a query within this one, and name that column.",
+                "Subqueries are allowed in SELECT, ON, WHERE and HAVING. Select it in an inner query, and refer \
+                 to that column.",
             ),
             ast::Expr::AllOp { .. } | ast::Expr::AnyOp { .. } => {
                 ("ALL or ANY of anything but a subquery", "Write x IN (…), or ARRAY_CONTAINS(array, x).")
@@ -166,7 +167,7 @@ impl<'a> Context<'a> {
             ast::Expr::RLike { .. } => ("RLIKE", "Use REGEXP(text, pattern)."),
             ast::Expr::AtTimeZone { .. } => ("AT TIME ZONE", "SET 'table.local-time-zone' instead."),
             ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) => {
-                ("ROLLUP, CUBE and GROUPING SETS here", "They stand in GROUP BY.")
+                ("ROLLUP, CUBE and GROUPING SETS here", "They are only allowed in GROUP BY.")
             }
             _ => {
                 return unsupported(self.at, format!("the expression {expr}"), "See docs/sql/functions.md.");
@@ -219,13 +220,13 @@ impl<'a> Context<'a> {
         match named {
             Named::Column(index) => Ok(Some(index)),
             Named::Unknown => Ok(None),
-            Named::Twice => Err(invalid(self.at, format!("column {name} is ambiguous: there are two"))
-                .with_hint("Name them apart with AS where they are selected.")),
+            Named::Twice => Err(invalid(self.at, format!("column {name} is ambiguous: two columns have this name"))
+                .with_hint("Give them distinct aliases with AS where they are selected.")),
             Named::Ambiguous(first, second) => {
                 let table = first.name.as_ref().or(second.name.as_ref()).map_or("t", String::as_str);
                 let (first, second) = (first.shown(), second.shown());
-                Err(invalid(self.at, format!("column {name} is ambiguous: {first} and {second} have one"))
-                    .with_hint(format!("Write the table before it, as in {table}.{name}.")))
+                Err(invalid(self.at, format!("column {name} is ambiguous: it exists in both {first} and {second}"))
+                    .with_hint(format!("Qualify it with the table name, as in {table}.{name}.")))
             }
         }
     }
@@ -251,7 +252,7 @@ impl<'a> Context<'a> {
         }
         match nearest(name, names.iter().copied()) {
             Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
-            None if names.is_empty() => error.with_hint("No column can be named here."),
+            None if names.is_empty() => error.with_hint("Column references are not allowed here."),
             None => error.with_hint(format!("Columns are {}.", names.join(", "))),
         }
     }
@@ -394,11 +395,8 @@ impl<'a> Context<'a> {
     fn unify(self, values: Vec<Value>, what: &str) -> Result<(Vec<Value>, DataType)> {
         let Some(common) = types::common_all(values.iter().map(|value| &value.data_type)) else {
             let given: Vec<DataType> = values.iter().map(|value| value.data_type.clone()).collect();
-            return Err(invalid(
-                self.at,
-                format!("{what} has values of types that do not go together: {}", types::list(&given)),
-            )
-            .with_hint("CAST them to one type."));
+            return Err(invalid(self.at, format!("{what} has values of incompatible types: {}", types::list(&given)))
+                .with_hint("CAST them to a common type."));
         };
         let values = values.into_iter().map(|value| self.cast(value, &common)).collect::<Result<_>>()?;
         Ok((values, common))
@@ -446,8 +444,8 @@ impl<'a> Context<'a> {
             if listed(condition).is_some() {
                 return Err(unsupported(
                     self.at,
-                    "WHEN with several values of what is random",
-                    "Write a WHEN for each.",
+                    "WHEN with several values for a non-deterministic operand",
+                    "Write a separate WHEN for each value.",
                 ));
             }
             compared.push(self.bind(condition)?);

@@ -61,7 +61,8 @@ impl Context<'_> {
                     Some(ScalarValue::Int32(Some(offset))) => u64::try_from(*offset).ok(),
                     _ => None,
                 };
-                let wrong = || invalid(self.at, format!("{name} takes a number of rows, 0 or more, behind a value"));
+                let wrong =
+                    || invalid(self.at, format!("the second argument of {name} must be a row count of 0 or more"));
                 (of, offset.ok_or_else(wrong)?)
             }
             ("FIRST" | "LAST" | "PREV" | "NEXT", _) => {
@@ -83,14 +84,14 @@ impl Context<'_> {
                 return Err(unsupported(
                     self.at,
                     name,
-                    "Flink has none either: a match gives one row, of known variables.",
+                    "Flink does not support it either: each match produces one row, with known variables.",
                 ));
             }
             _ => return Ok(None),
         };
         if ["PREV", "NEXT"].contains(&name) && offset > 0 {
-            let hint = "Flink refuses it, too. Write LAST(price, 1) for the row before, among those of the match, or \
-                LAST(A.price, 1) among those of A.";
+            let hint = "Flink does not support it either. Write LAST(price, 1) for the previous row of the match, or \
+                 LAST(A.price, 1) for the previous row of A.";
             return Err(unsupported(self.at, name, hint));
         }
         let value = Self { navigation: None, calls: None, scalars: None, ..self }.bind(of)?;
@@ -98,7 +99,7 @@ impl Context<'_> {
         columns_of(&value.expr, &mut |index| variables.push(index / navigation.width));
         variables.dedup();
         if variables.len() > 1 {
-            return Err(invalid(self.at, format!("{name} is of the rows of one variable"))
+            return Err(invalid(self.at, format!("{name} must refer to a single pattern variable"))
                 .with_hint(format!("Write {name}(A.price) * {name}(B.tax).")));
         }
         let expr = substitute(&value.expr, &mut |index| {
@@ -111,7 +112,7 @@ impl Context<'_> {
     /// The time of the last row.
     fn match_time(self, navigation: &Navigation) -> Result<Value> {
         let Some(time) = navigation.time else {
-            return Err(invalid(self.at, "MATCH_ROWTIME is for rows that are ordered by event time")
+            return Err(invalid(self.at, "MATCH_ROWTIME requires rows ordered by event time")
                 .with_hint("Write MATCH_PROCTIME()."));
         };
         debug_assert!(self.scope.columns[time].role != Role::Proctime);

@@ -168,7 +168,7 @@ impl Context<'_> {
                 Err(match (op, types::is_temporal(&left.data_type) && types::is_temporal(&right.data_type)) {
                     (Arithmetic::Subtract, true) => error.with_hint("Use TIMESTAMPDIFF(SECOND, earlier, later)."),
                     _ if left.data_type == DataType::Utf8 || right.data_type == DataType::Utf8 => {
-                        error.with_hint("CAST the STRING to a number, or join texts with ||.")
+                        error.with_hint("CAST the STRING to a number, or concatenate strings with ||.")
                     }
                     _ => error,
                 })
@@ -252,7 +252,7 @@ impl Context<'_> {
             _ => Err(unsupported(
                 self.at,
                 format!("{} {} {}", time.type_name(), operator(op), interval.type_name()),
-                "Move a TIMESTAMP instead.",
+                "Apply the interval to a TIMESTAMP instead.",
             )),
         }
     }
@@ -286,8 +286,11 @@ impl Context<'_> {
         }
         let (later, earlier) = self.comparable(later, earlier)?;
         if !matches!(later.data_type, DataType::Timestamp(..) | DataType::Date32) {
-            return Err(invalid(self.at, format!("there is no interval between values of {}", later.type_name()))
-                .with_hint("Write AS before the name of a column: (a - b) AS day."));
+            return Err(invalid(
+                self.at,
+                format!("cannot compute an interval between values of type {}", later.type_name()),
+            )
+            .with_hint("Write AS before a column alias: (a - b) AS day."));
         }
         let unit = self.bind(unit)?;
         let in_months = |unit: &str| ["YEAR", "QUARTER", "MONTH"].iter().any(|known| unit.eq_ignore_ascii_case(known));
@@ -362,7 +365,7 @@ impl Context<'_> {
         if !value.data_type.is_nested() {
             return Ok(());
         }
-        Err(unsupported(self.at, format!("an order of values of type {}", value.type_name()), "Compare their fields."))
+        Err(unsupported(self.at, format!("ordering values of type {}", value.type_name()), "Compare their fields."))
     }
 
     /// An exact number as bytes in the order of the numbers, to be compared with one of the same scale.

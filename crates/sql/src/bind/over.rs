@@ -16,8 +16,8 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{OverWindow, Sort, column, internal};
 
 /// What a frame may look like.
-const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND \
-    CURRENT ROW, or UNBOUNDED for a number.";
+const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT \
+     ROW; UNBOUNDED can replace an offset.";
 
 /// The function that ranks rows by this name.
 pub(super) fn rank_function(name: &str) -> Option<RankFunction> {
@@ -39,7 +39,7 @@ impl Context<'_> {
     pub(super) fn over(self, name: &str, arguments: Arguments<'_>, window: &ast::WindowType) -> Result<Value> {
         let Some(overs) = self.overs else {
             return Err(invalid(self.at, format!("{name} with OVER cannot be used here"))
-                .with_hint("Calls with OVER stand in SELECT. Filter by their results in a query around it."));
+                .with_hint("Calls with OVER are allowed in SELECT. Filter on their results in an outer query."));
         };
         // Aggregates within it are those of the groups that it is over.
         let inner = Self { overs: None, scalars: None, ..self };
@@ -64,11 +64,11 @@ impl Context<'_> {
             return Ok(Value::new(collect(OverFunction::Rank(function), window.frame), DataType::Int64, false));
         }
         if !needs_over(name) {
-            let hint = "Aggregates take it, and the window functions of docs/sql/aggregation.md.";
+            let hint = "OVER requires an aggregate or one of the window functions in docs/sql/aggregation.md.";
             return Err(unsupported(self.at, format!("{name} with OVER"), hint));
         }
         let what = if name == "NTH_VALUE" { "DISTINCT or FILTER" } else { "DISTINCT, FILTER or a frame" };
-        refuse_if(extra, self.at, &format!("{name} with {what}"), "Leave it out.")?;
+        refuse_if(extra, self.at, &format!("{name} with {what}"), "Remove it.")?;
         match name {
             "LAG" | "LEAD" => inner.neighbour(name, arguments.values, &window, &framing),
             _ => inner.positional(name, arguments.values, &window, &framing),
@@ -106,8 +106,8 @@ impl Context<'_> {
         let twice =
             (!partition_by.is_empty() && window_name.is_some()) || (!order_by.is_empty() && !window.order.is_empty());
         if twice || (framed && window_frame.is_some()) {
-            return Err(invalid(self.at, "a window that is built on another one says again what that one says")
-                .with_hint("Write it out."));
+            return Err(invalid(self.at, "a window cannot override a clause of the window that it references")
+                .with_hint("Write the full window definition instead."));
         }
         for key in partition_by {
             let (value, place) = (self.bind(key)?, start(key.span(), self.at));
@@ -137,7 +137,7 @@ impl Context<'_> {
     pub(crate) fn sort_by(self, value: &Value, sort: &ast::OrderByExpr) -> Result<Sort> {
         let ast::OrderByExpr { expr, options: ast::OrderByOptions { asc, nulls_first }, with_fill } = sort;
         let place = start(expr.span(), self.at);
-        refuse_if(with_fill.is_some(), place, "WITH FILL", "Leave it out.")?;
+        refuse_if(with_fill.is_some(), place, "WITH FILL", "Remove it.")?;
         sortable(&value.data_type, &value.type_name(), place)?;
         let descending = *asc == Some(false);
         Ok(Sort { expr: value.expr.clone(), descending, nulls_first: nulls_first.unwrap_or(!descending) })
@@ -162,7 +162,7 @@ impl Context<'_> {
             _ if *units == ast::WindowFrameUnits::Groups => Err(unsupported(self.at, "GROUPS in a frame", FRAMES)),
             Preceding(Some(count)) | Following(Some(count)) if rows => {
                 count.to_string().parse().map(Some).map_err(|_| {
-                    invalid(start(count.span(), self.at), format!("{count} is no number of rows")).with_hint(FRAMES)
+                    invalid(start(count.span(), self.at), format!("{count} is not a valid row count")).with_hint(FRAMES)
                 })
             }
             Preceding(Some(distance)) | Following(Some(distance)) => self.distance(distance, order_by).map(Some),
@@ -188,8 +188,8 @@ impl Context<'_> {
         refuse_if(
             is_beside && by_key,
             self.at,
-            "RANGE with a distance in a column of PARTITION BY",
-            "Order by another one.",
+            "RANGE with an offset over a PARTITION BY column",
+            "Order by a different column.",
         )?;
         Ok(Frame::Between { rows, start, end })
     }
@@ -198,7 +198,7 @@ impl Context<'_> {
     fn distance(self, distance: &ast::Expr, order_by: &[ast::OrderByExpr]) -> Result<u64> {
         let place = start(distance.span(), self.at);
         let [order] = order_by else {
-            return Err(invalid(place, "RANGE with a distance needs one column in ORDER BY").with_hint(FRAMES));
+            return Err(invalid(place, "RANGE with an offset requires exactly one ORDER BY column").with_hint(FRAMES));
         };
         let (ordered, ms) = (self.bind(&order.expr)?, interval_ms(distance, place));
         let (units, count) = match &ordered.data_type {
@@ -207,16 +207,20 @@ impl Context<'_> {
             DataType::Timestamp(TimeUnit::Nanosecond, _) => (1_000_000, ms?),
             DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => {
                 let number = distance.to_string().parse();
-                (1, number.map_err(|_| invalid(place, format!("{distance} is no distance between integers")))?)
+                (
+                    1,
+                    number.map_err(|_| {
+                        invalid(place, format!("{distance} is not a valid offset for an integer column"))
+                    })?,
+                )
             }
             _ => {
-                let what = format!("RANGE with a distance over {}", ordered.type_name());
+                let what = format!("RANGE with an offset over {}", ordered.type_name());
                 return Err(unsupported(place, what, "Order by a timestamp or an integer, or write ROWS."));
             }
         };
         let distance = count.checked_mul(units).and_then(|distance| u64::try_from(distance).ok());
-        distance
-            .ok_or_else(|| invalid(place, "the distance of a frame is not negative, and no more than a few centuries"))
+        distance.ok_or_else(|| invalid(place, "a frame offset must not be negative or exceed a few centuries"))
     }
 }
 

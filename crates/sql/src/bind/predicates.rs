@@ -21,8 +21,9 @@ pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
     let ast::Value::SingleQuotedString(text) = &pattern.value else { return None };
     let (line, result) = (pattern.span.start.line, if name == "REGEXP" { "FALSE" } else { "NULL" });
     let is_malformed = !weir_functions::check_regex(text).ok()?;
-    is_malformed
-        .then(|| format!("line {line}: '{text}' is no regular expression, so {name} is {result} for every text"))
+    is_malformed.then(|| {
+        format!("line {line}: '{text}' is not a valid regular expression, so {name} is {result} for every string")
+    })
 }
 
 impl Context<'_> {
@@ -54,9 +55,9 @@ impl Context<'_> {
         let Some(ast::Expr::Value(pattern)) = args.get(1) else { return Ok(()) };
         let ast::Value::SingleQuotedString(text) = &pattern.value else { return Ok(()) };
         let (checked, hint) = if name.starts_with("REGEXP") {
-            (weir_functions::check_regex(text).map(drop), "Write it without what is named.")
+            (weir_functions::check_regex(text).map(drop), "Rewrite the pattern without the unsupported construct.")
         } else {
-            let hint = "Patterns are those of Java: 'yyyy-MM-dd HH:mm:ss'.";
+            let hint = "Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.";
             (weir_functions::check_time_pattern(name, text), hint)
         };
         checked.map_err(|error| invalid(start(pattern.span, self.at), plain(&error)).with_hint(hint))
@@ -94,7 +95,7 @@ impl Context<'_> {
         let ast::Expr::Tuple(parts) = expr else {
             return Err(invalid(at, "OVERLAPS compares periods").with_hint("Write (start, end) OVERLAPS (start, end)."));
         };
-        let [from, to] = parts.as_slice() else { return Err(invalid(at, "a period has a start and an end")) };
+        let [from, to] = parts.as_slice() else { return Err(invalid(at, "a period must have a start and an end")) };
         let (from, to) = (self.bind(from)?, self.bind(to)?);
         let to = match to.data_type {
             DataType::Duration(_) | DataType::Interval(_) => {
@@ -125,7 +126,7 @@ impl Context<'_> {
 
     fn rows_equal(self, left: &[ast::Expr], right: &[ast::Expr]) -> Result<Value> {
         if left.len() != right.len() {
-            return Err(invalid(self.at, format!("{} values are compared with {}", left.len(), right.len())));
+            return Err(invalid(self.at, format!("cannot compare {} values with {}", left.len(), right.len())));
         }
         let parts = left.iter().zip(right).map(|(left, right)| self.comparison(left, &BinaryOperator::Eq, right));
         self.joined(parts.collect::<Result<_>>()?, Operator::And)
@@ -134,7 +135,7 @@ impl Context<'_> {
     /// Whether each value equals its counterpart.
     pub(super) fn all_equal(self, left: Vec<Value>, right: Vec<Value>) -> Result<Value> {
         if left.len() != right.len() {
-            return Err(invalid(self.at, format!("{} values are compared with {}", left.len(), right.len())));
+            return Err(invalid(self.at, format!("cannot compare {} values with {}", left.len(), right.len())));
         }
         let parts = left.into_iter().zip(right).map(|(left, right)| self.equal(left, right));
         self.joined(parts.collect::<Result<_>>()?, Operator::And)
@@ -149,7 +150,7 @@ impl Context<'_> {
             None if op == Operator::And => {
                 Ok(Value::new(datafusion::logical_expr::lit(true), DataType::Boolean, false))
             }
-            None => Err(invalid(self.at, "an empty list of values")),
+            None => Err(invalid(self.at, "a list of values cannot be empty")),
         }
     }
 

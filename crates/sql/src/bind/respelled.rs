@@ -34,7 +34,7 @@ impl Context<'_> {
             // It is what they do anyway.
             ("ARRAY_AGG" | "LAG" | "LEAD" | "NTH_VALUE", NullTreatment::RespectNulls, _)
             | ("FIRST_VALUE" | "LAST_VALUE", NullTreatment::IgnoreNulls, _) => {}
-            _ => return Err(unsupported(self.at, format!("{treatment} in {name}"), "Leave it out.")),
+            _ => return Err(unsupported(self.at, format!("{treatment} in {name}"), "Remove it.")),
         }
         self.function(&plain).map(Some)
     }

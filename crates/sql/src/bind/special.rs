@@ -78,7 +78,7 @@ impl Context<'_> {
         match unit.as_literal() {
             Some(ScalarValue::Utf8(Some(unit))) if known.contains(&unit.as_str()) => {}
             _ => {
-                return Err(invalid(self.at, format!("{field} is no part of this interval"))
+                return Err(invalid(self.at, format!("{field} is not a field of this interval"))
                     .with_hint(format!("It has {}.", known.join(", "))));
             }
         }
@@ -149,7 +149,7 @@ impl Context<'_> {
     pub(super) fn array(self, elements: &[ast::Expr]) -> Result<Value> {
         let values = elements.iter().map(|element| self.bind(element)).collect::<Result<Vec<_>>>()?;
         if values.is_empty() {
-            return Err(unsupported(self.at, "an empty ARRAY", "Give it an element, so that it has a type."));
+            return Err(unsupported(self.at, "an empty ARRAY", "Add an element so that its type can be inferred."));
         }
         let (values, element) = self.unify(values, "ARRAY")?;
         let data_type = DataType::List(Field::new("element", element, true).into());
@@ -168,7 +168,7 @@ impl Context<'_> {
             }
             DataType::Map(entries, _) => {
                 let DataType::Struct(fields) = entries.data_type() else {
-                    return Err(invalid(self.at, "a map without entries"));
+                    return Err(invalid(self.at, "invalid map entry type"));
                 };
                 let (key, data_type) = (fields[0].data_type().clone(), fields[1].data_type().clone());
                 let index = self.call_argument(index, &key)?;
@@ -180,7 +180,7 @@ impl Context<'_> {
                     self.field(value, &name)
                 }
                 Some(ScalarValue::Utf8(Some(name))) => self.field(value, &name.clone()),
-                _ => Err(invalid(self.at, "a ROW's field is named").with_hint("Write row.field.")),
+                _ => Err(invalid(self.at, "a ROW field must be accessed by name").with_hint("Write row.field.")),
             },
             other => Err(invalid(self.at, format!("{} has no elements", types::name(other)))),
         }

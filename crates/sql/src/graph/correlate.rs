@@ -103,12 +103,12 @@ impl Memory {
         let scan = scan::finish(&mut nodes, 0)?;
         let scanned = schema_of(&nodes[0].columns);
         let NodeKind::Calc { predicate, exprs } = &nodes[1].kind else {
-            return Err(Error::internal("a calc has gone"));
+            return Err(Error::internal("a calc is missing"));
         };
         let calc = calc_spec(predicate.as_ref(), exprs, &scanned)?;
         match source_spec(&self.table, scan, &scanned)? {
             OperatorSpec::Source(table) => Ok(Scan { table, scanned, calc, schema: schema_of(&self.columns) }),
-            _ => Err(Error::internal("a scan that is none")),
+            _ => Err(Error::internal("expected a scan")),
         }
     }
 }

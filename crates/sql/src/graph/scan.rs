@@ -97,7 +97,8 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
     let watermark = match &table.watermark {
         Some(watermark) => {
             let rowtime = outputs.rewrite(&column(watermark.column))?;
-            let rowtime = column_index(&rowtime).ok_or_else(|| Error::internal("the rowtime is no output"))?;
+            let rowtime =
+                column_index(&rowtime).ok_or_else(|| Error::internal("the rowtime column is not in the output"))?;
             Some((rowtime, outputs.rewrite(&watermark.expr)?, constant_delay.flatten()))
         }
         None => None,
@@ -178,7 +179,7 @@ impl Outputs {
                     let expr = fields_of(column(output), &path[length..])?;
                     Ok(Transformed::new(expr, true, TreeNodeRecursion::Jump))
                 }
-                None => plan_err!("a column that is read is no output of its source"),
+                None => plan_err!("a referenced column is not in the output of its source"),
             }
         });
         rewritten.data().map_err(internal)

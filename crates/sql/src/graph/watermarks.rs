@@ -18,5 +18,5 @@ pub(super) fn check(node: &Node) -> Result<()> {
         return Ok(());
     }
     Err(Error::new(Code::Unsupported, "CURRENT_WATERMARK in the condition of a join is not supported")
-        .with_hint("Ask for it in a query before the join, or in the WHERE behind it."))
+        .with_hint("Call it in a subquery before the join, or in the WHERE clause after it."))
 }

@@ -247,7 +247,7 @@ fn as_of(nodes: &[Node], join: &JoinNode, [left, right]: [&Produced; 2]) -> Resu
     let is_version = |column: &usize| join.keys[1].contains(column);
     // Of rows that change, one of each key is a version: else one that is deleted would bring back another.
     if !right.is_inserts() && !right.upsert_key.as_ref().is_some_and(|key| key.iter().all(is_version)) {
-        let what = "FOR SYSTEM_TIME AS OF an event time, by other columns than the PRIMARY KEY,";
+        let what = "an event time temporal join on columns other than the PRIMARY KEY";
         return Err(over_changes(nodes, right, what, "Join the table itself."));
     }
     let place = |column: &usize| join.output.iter().position(|output| output == column);
@@ -275,8 +275,8 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
         }
         // What is taken back would meet other rows of the table than it did when it came.
         NodeKind::Correlate(EachNode { what: EachKind::Lookup { table, .. }, .. }) if !input.is_inserts() => {
-            let what = format!("looking table {} up for rows that are updated or deleted", table.name);
-            let hint = "Look it up before they are aggregated, or join it without FOR SYSTEM_TIME AS OF.";
+            let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
+            let hint = "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.";
             return Err(unsupported(table.location, what, hint));
         }
         // Several rows may be found for one.
@@ -284,8 +284,8 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
         // Watermarks do not pass an updating aggregate: only a table's own changes get here, and only to sessions and to windows of
         // the clock. Others are groups.
         NodeKind::Window(_) if !input.is_inserts() => {
-            let hint = "TUMBLE, HOP and CUMULATE over event time take changes.";
-            return Err(over_changes(nodes, &input, "such a window", hint));
+            let hint = "TUMBLE, HOP and CUMULATE over event time accept updating input.";
+            return Err(over_changes(nodes, &input, "this kind of window", hint));
         }
         NodeKind::Pattern(pattern) if !input.is_inserts() => {
             let hint = "Match the rows before they are aggregated or joined, or aggregate them over a window.";
@@ -362,10 +362,10 @@ fn over_changes(nodes: &[Node], input: &Produced, what: &str, hint: &str) -> Err
         Some(_) => {
             let origin = input.origin.unwrap_or_default();
             let at = nodes[origin].columns.iter().find_map(|column| column.at);
-            let what = format!("{what} over the changing rows of {}", name(nodes, origin));
+            let what = format!("{what} over the updating output of {}", name(nodes, origin));
             unsupported(at.unwrap_or(Location { line: 1, column: 1 }), what, hint)
         }
-        None => Error::internal(format!("{what} over rows that change")),
+        None => Error::internal(format!("{what} over an updating input")),
     }
 }
 

@@ -58,10 +58,14 @@ impl Lowering<'_> {
         let cut = Cut { window: *window, time, zone, border: &rel.columns[width] };
         let (count, step_ms) = cut.copies();
         let refused = |what: String| {
-            unsupported(*at, format!("{} {what}", name(window)), "Aggregate over the windows alone, or take fewer.")
+            unsupported(
+                *at,
+                format!("{} {what}", name(window)),
+                "Aggregate directly over the windows, or use fewer windows per row.",
+            )
         };
         if count > COPIES_MAX {
-            return Err(refused(format!("with {count} windows that each take a copy of a row")));
+            return Err(refused(format!("that copies each row into {count} windows")));
         }
         let shifts = (0..count).map(|copy| copy * step_ms);
         if count > BRANCHED_MAX {
@@ -76,7 +80,7 @@ impl Lowering<'_> {
         }
         let pieces = self.pieces(input)?;
         if count as usize * pieces.len() > BRANCHES_MAX {
-            return Err(refused(format!("without an aggregate that makes more than {BRANCHES_MAX} relations")));
+            return Err(refused(format!("that is not aggregated and expands to more than {BRANCHES_MAX} relations")));
         }
         let mut all = Vec::new();
         for shift_ms in shifts {
@@ -175,7 +179,7 @@ impl Cut<'_> {
                 };
                 Ok(Placement { predicate, borders: [border("$window_start", size_ms, offset_ms)?, end, time] })
             }
-            WindowSpec::Session { .. } => Err(Error::internal("the borders of sessions follow from no row alone")),
+            WindowSpec::Session { .. } => Err(Error::internal("session bounds cannot be computed from a single row")),
         }
     }
 }

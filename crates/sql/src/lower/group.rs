@@ -22,7 +22,7 @@ impl Lowering<'_> {
         for table in tables(input).iter().filter(|_| window_end.is_some()) {
             if self.late_table_of(table)?.is_some() {
                 let what = format!("late-rows.table for table {}, whose rows are updated and deleted,", table.name);
-                return Err(unsupported(table.location, what, "Leave it out: late rows are counted."));
+                return Err(unsupported(table.location, what, "Remove the option; late rows are still counted."));
             }
         }
         let mut pre = PreCalc::new(input)?;

@@ -23,7 +23,7 @@ impl Lowering<'_> {
         let Some(source) = named.next() else { return Ok(None) };
         if let Some(other) = named.find(|other| other.late_rows_table != source.late_rows_table) {
             let what = "a union of tables with different late-rows.table";
-            return Err(unsupported(other.location, what, "Name the same table on both."));
+            return Err(unsupported(other.location, what, "Set the same late-rows.table on both."));
         }
         self.late_table_of(source)
     }
@@ -81,22 +81,18 @@ pub(super) fn late_columns(table: &Table, base: &Rel, pre: &mut PreCalc) -> Resu
             let (first, second) = (named.next(), named.next());
             if second.is_some() {
                 let message =
-                    format!("column {name} of the late-rows.table {} may be either of two in the window", table.name);
+                    format!("column {name} of the late-rows.table {} is ambiguous in the window's input", table.name);
                 return Err(invalid(table.location, message)
-                    .with_hint("Name them apart with AS in the query that the window function names."));
+                    .with_hint("Give the columns distinct aliases with AS in the window function's input query."));
             }
             let found = first.ok_or_else(|| {
                 invalid(
                     table.location,
-                    format!(
-                        "column {name} of the late-rows.table {} is no column of the rows in the \
-                    window",
-                        table.name
-                    ),
+                    format!("column {name} of the late-rows.table {} does not exist in the window's input", table.name),
                 )
                 .with_hint(
-                    "Late rows have the columns of the table or query that the window function names; leave the \
-                    column out, or select it there.",
+                    "Late rows have the columns of the window function's input table or query; remove the \
+                     column, or select it there.",
                 )
             })?;
             pre.add(column(found), name)

@@ -59,7 +59,7 @@ impl<'a> Lowering<'a> {
 
 /// The error of a hint about state that is not there.
 pub(super) fn keeps_no_state(at: Location) -> Error {
-    invalid(at, "STATE_TTL on a query that keeps no state of its own").with_hint(UID_HINT)
+    invalid(at, "STATE_TTL cannot be used on a query that keeps no state of its own").with_hint(UID_HINT)
 }
 
 /// A join that is a node already, with what it was asked for.

@@ -44,7 +44,7 @@ impl Lowering<'_> {
                 if by_clock && matches!(window.frame, Frame::Between { .. }) {
                     // A row that is updated would have another processing time, and another place.
                     let at = rel.columns.last().and_then(|column| column.at).unwrap_or(Location::empty());
-                    let what = "this function or frame in the order of processing time";
+                    let what = "this function or frame ordered by processing time";
                     return Err(unsupported(at, what, "Order by event time, or by another column."));
                 }
                 let mut pre = Self::all_of(input)?;

@@ -161,9 +161,9 @@ impl<'r> Windowed<'r> {
                     WindowSpec::Session { .. } => {
                         return Err(unsupported(
                             below.at,
-                            "grouping the windows of SESSION again",
-                            "Aggregate once, or put the results into windows of their own: TUMBLE(TABLE v, \
-                            DESCRIPTOR(window_time), …).",
+                            "regrouping SESSION windows",
+                            "Aggregate once, or apply a new window to the results: TUMBLE(TABLE v, \
+                             DESCRIPTOR(window_time), …).",
                         ));
                     }
                 };
@@ -242,7 +242,7 @@ impl<'r> Windowed<'r> {
         }
         let names: Vec<&str> = partition.iter().map(|index| self.base.columns[*index].name.as_str()).collect();
         let by = if names.is_empty() { "no column".to_owned() } else { names.join(", ") };
-        Err(invalid(self.at, format!("the sessions are those of {by}, but the rows are grouped by other keys"))
+        Err(invalid(self.at, format!("the sessions are partitioned by {by}, but the rows are grouped by other keys"))
             .with_hint("GROUP BY window_start, window_end and the columns of PARTITION BY."))
     }
 }

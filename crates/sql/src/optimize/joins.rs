@@ -120,7 +120,7 @@ impl Optimizer<'_> {
             return;
         }
         self.catalog.remark(format!(
-            "no equality or range ties the rows of {} to those of {}: one subtask looks at all their pairs",
+            "no equality or range condition joins {} with {}: this is a cross join with parallelism 1",
             left.name, right.name
         ));
     }

@@ -68,8 +68,8 @@ impl Planner<'_> {
             definition.watermark.as_ref().filter(|_| definition.has_source_watermark())
         {
             self.catalog.remark(format!(
-                "line {}: connector '{}' has no watermarks of its own, so {column} is no event time; for windows write WATERMARK FOR \
-                {column} AS {column} - INTERVAL '5' SECOND",
+                "line {}: connector '{}' has no watermarks of its own, so {column} is not an event time \
+                 attribute; for windows write WATERMARK FOR {column} AS {column} - INTERVAL '5' SECOND",
                 span.start.line,
                 table.kind()
             ));
@@ -122,7 +122,7 @@ impl Planner<'_> {
                 self.catalog.entries.insert(to.value.clone(), Entry::View(rel));
                 Ok(())
             }
-            _ => Err(invalid(from.span.start, format!("there is no view {}", from.value))),
+            _ => Err(invalid(from.span.start, format!("view {} does not exist", from.value))),
         }
     }
 
@@ -131,7 +131,7 @@ impl Planner<'_> {
         let prefix = prefix(&name.value);
         let own = |table: &String| table.starts_with(&prefix);
         if let Some(table) = self.catalog.entries.keys().find(|table| own(table)).filter(|_| !cascade) {
-            return Err(invalid(name.span.start, format!("database {} has a table, {table}", name.value))
+            return Err(invalid(name.span.start, format!("database {} is not empty: it contains {table}", name.value))
                 .with_hint("DROP its tables first, or write CASCADE."));
         }
         self.catalog.entries.retain(|table, _| !own(table));
@@ -151,7 +151,7 @@ impl Planner<'_> {
                 self.catalog.hints.clear();
                 Ok(true)
             }
-            true => Err(invalid(name.span.start, format!("table {} exists already", name.value))
+            true => Err(invalid(name.span.start, format!("table {} already exists", name.value))
                 .with_hint("DROP it first, or write IF NOT EXISTS.")),
             false => Ok(false),
         }
@@ -192,7 +192,7 @@ impl Planner<'_> {
     pub(super) fn create_view(&mut self, view: &CreateView, at: Location) -> Result<()> {
         let is_view = matches!(self.catalog.entries.get(&view.name.value), Some(Entry::View(_)));
         if view.altered && !is_view {
-            return Err(invalid(view.name.span.start, format!("there is no view {}", view.name.value)));
+            return Err(invalid(view.name.span.start, format!("view {} does not exist", view.name.value)));
         }
         if !(is_view && view.replace) && self.declared(&view.name, view.if_not_exists)? {
             return Ok(());
@@ -205,9 +205,9 @@ impl Planner<'_> {
             if rel.columns[..index].iter().any(|earlier| earlier.name == column.name) {
                 return Err(invalid(
                     view.name.span.start,
-                    format!("view {} has two columns {}", view.name.value, column.name),
+                    format!("view {} has two columns named {}", view.name.value, column.name),
                 )
-                .with_hint("Name them apart with AS."));
+                .with_hint("Give them distinct aliases with AS."));
             }
         }
         let columns = rel.columns.iter().map(|column| format!("`{}`", column.name)).collect::<Vec<_>>().join(", ");
@@ -228,7 +228,7 @@ impl Planner<'_> {
                 self.catalog.entries.remove(&name.value);
                 Ok(())
             }
-            (_, Some(_)) => Err(invalid(at, format!("{} is no {what}", name.value))),
+            (_, Some(_)) => Err(invalid(at, format!("{} is not a {what}", name.value))),
             ("table", None) if self.catalog.templates.remove(&name.value).is_some() => Ok(()),
             (_, None) if self.catalog.broken.remove(&name.value).is_some() || if_exists => Ok(()),
             (_, None) => {

@@ -90,12 +90,13 @@ impl<'c> Inherited<'c> {
 
     fn statement(&self, declared: &Declaration) -> Result<Statement> {
         let parsed = script::parse(&declared.text, self.databases.within(&declared.database))?;
-        let mut statement = parsed.into_iter().next().ok_or_else(|| invalid(START, "nothing is declared"))?;
+        let mut statement =
+            parsed.into_iter().next().ok_or_else(|| invalid(START, "the stored statement is not a declaration"))?;
         match &mut statement.kind {
             StatementKind::CreateTable(table) => table.name.value.clone_from(&declared.name),
             StatementKind::CreateView(view) => view.name.value.clone_from(&declared.name),
             StatementKind::CreateFunction(_) => {}
-            _ => return Err(invalid(START, "nothing is declared")),
+            _ => return Err(invalid(START, "the stored statement is not a declaration")),
         }
         Ok(statement)
     }
@@ -135,7 +136,10 @@ impl<'c> Inherited<'c> {
         let Some(found) = self.declared.iter().find(is_it).filter(|_| self.session.is_none()) else { return };
         if self.hidden.insert((found.kind, found.name.clone())) {
             let (kind, name) = (found.kind, &found.name);
-            self.remarks.push(format!("line {}: {kind} {name} stays there for others; `weir sql` drops it", at.line));
+            self.remarks.push(format!(
+                "line {}: {kind} {name} is dropped for this script only; use `weir sql` to drop it permanently",
+                at.line
+            ));
         }
     }
 }
@@ -185,7 +189,7 @@ impl Planner<'_> {
             let is_table = matches!(declared.kind, ObjectKind::Table | ObjectKind::View);
             if is_table && !self.catalog.entries.contains_key(&declared.name) {
                 let error = errors.iter().find(|(name, _)| *name == declared.name).map(|(_, error)| error.clone());
-                let error = error.unwrap_or_else(|| invalid(START, "its statement is none any more"));
+                let error = error.unwrap_or_else(|| invalid(START, "its stored statement is no longer valid"));
                 let broken = Broken { kind: declared.kind, error };
                 self.catalog.broken.insert(declared.name.clone(), broken);
             }

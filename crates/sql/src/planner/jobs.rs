@@ -75,8 +75,9 @@ impl Planner<'_> {
             let writes = &self.writes[first..boundary.writes];
             if let Some(endless) = writes.iter().find(|write| !write.rel.is_bounded()) {
                 self.catalog.remark(format!(
-                    "line {}: the INSERT reads a table without an end, so 'table.dml-sync' cannot wait for it; the statements after \
-                    it run in the same job, and a bounded table that they read does not include its rows",
+                    "line {}: the INSERT reads an unbounded table, so 'table.dml-sync' cannot wait for it; the \
+                     statements after it run in the same job, and a bounded table that they read does not \
+                     include its rows",
                     endless.at.line
                 ));
                 break;
@@ -92,7 +93,7 @@ impl Planner<'_> {
             None => Ok((jobs, count)),
             Some(index) if index < count => Ok((vec![jobs.swap_remove(index)], count)),
             Some(index) => {
-                Err(Error::invalid(format!("the script has {count} jobs, so there is none with index {index}")))
+                Err(Error::invalid(format!("the script has {count} jobs, so job index {index} is out of range")))
             }
         }
     }
@@ -140,8 +141,8 @@ impl Planner<'_> {
             graph.operators.iter().filter(|operator| operator.uid.as_ref().is_some_and(|uid| by_order.contains(uid)));
         let remark = |operator: &Operator| {
             format!(
-                "the state of {} ({}) is told from that of an equal aggregate only by its place in the script; name it with \
-                SELECT /*+ STATE_UID('name') */",
+                "the state of {} ({}) is distinguished from that of an identical aggregate only by its position \
+                 in the script; name it with SELECT /*+ STATE_UID('name') */",
                 operator.name,
                 operator.uid.as_deref().unwrap_or_default()
             )

@@ -82,8 +82,8 @@ impl Binder<'_> {
             }
             // A key as any other, as in Flink.
             self.catalog.remark(format!(
-                "line {}: grouped by one of window_start and window_end, results are updated as rows come, and kept for \
-                good; grouped by both, they come once, when the window is over",
+                "line {}: grouping by only one of window_start and window_end gives updating results, which are \
+                 kept indefinitely; group by both to emit each result once, when its window closes",
                 place.line
             ));
         }
@@ -361,8 +361,10 @@ fn over_aggregate(
         .data()
         .map_err(crate::relations::internal)?;
     match foreign {
-        Some(index) => Err(invalid(place, format!("column {} is not grouped by", source.rel.columns[index].name))
-            .with_hint("Add it to GROUP BY, or aggregate it: MAX(…).")),
+        Some(index) => {
+            Err(invalid(place, format!("column {} must appear in GROUP BY", source.rel.columns[index].name))
+                .with_hint("Add it to GROUP BY, or aggregate it: MAX(…)."))
+        }
         None => Ok(rewritten),
     }
 }

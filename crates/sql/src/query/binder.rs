@@ -127,7 +127,7 @@ pub(crate) fn renamed_columns(columns: &[Column], alias: &TableAlias) -> Result<
         return Ok(columns.to_vec());
     }
     if alias.columns.len() != columns.len() {
-        let message = format!("{} names for {} columns", alias.columns.len(), columns.len());
+        let message = format!("{} names specified for {} columns", alias.columns.len(), columns.len());
         return Err(invalid(alias.name.span.start, message));
     }
     let named = columns.iter().zip(&alias.columns);
@@ -136,7 +136,7 @@ pub(crate) fn renamed_columns(columns: &[Column], alias: &TableAlias) -> Result<
 
 pub(super) fn renamed(rel: Arc<Rel>, alias: &TableAlias) -> Result<(String, Arc<Rel>)> {
     let TableAlias { explicit: _, name, columns, at } = alias;
-    refuse_if(at.is_some(), name.span.start, "AT in an alias", "Leave it out.")?;
+    refuse_if(at.is_some(), name.span.start, "AT in an alias", "Remove it.")?;
     if columns.is_empty() {
         return Ok((name.value.clone(), rel));
     }
@@ -151,7 +151,7 @@ pub(super) fn renamed(rel: Arc<Rel>, alias: &TableAlias) -> Result<(String, Arc<
 pub(crate) fn with_names(rel: Arc<Rel>, names: &[&Ident]) -> Result<Arc<Rel>> {
     if names.len() != rel.columns.len() {
         let at = names.first().map_or(Location { line: 1, column: 1 }, |name| name.span.start);
-        return Err(invalid(at, format!("{} names for {} columns", names.len(), rel.columns.len())));
+        return Err(invalid(at, format!("{} names specified for {} columns", names.len(), rel.columns.len())));
     }
     let columns: Vec<Column> = rel
         .columns

@@ -189,6 +189,6 @@ fn plain_name(name: &ObjectName, at: Location) -> Result<(String, Location)> {
             Some(ident) => Ok((ident.value.clone(), start(ident.span, at))),
             None => Err(unsupported(at, format!("the column name {name}"), "Use a plain name.")),
         },
-        _ => Err(invalid(at, format!("USING takes columns without a table, not {name}"))),
+        _ => Err(invalid(at, format!("USING requires unqualified column names, not {name}"))),
     }
 }

@@ -33,9 +33,12 @@ impl Binder<'_> {
             && let Some(index) = column_index(&Context::new(source.scope(), place, self.time_zone).bind(time)?.expr)
         {
             if former_time::is_padded_time(&source.rel, index) {
-                return Err(invalid(place, format!("column {} is no time attribute", source.rel.columns[index].name))
-                    .with_detail("An outer join makes it NULL in the rows that have no match.")
-                    .with_hint("Use an inner join, or the time attribute of the side whose rows are all kept."));
+                return Err(invalid(
+                    place,
+                    format!("column {} is not a time attribute", source.rel.columns[index].name),
+                )
+                .with_detail("An outer join makes it NULL in the rows that have no match.")
+                .with_hint("Use an inner join, or the time attribute of the join's preserved side."));
             }
             if let Some(rel) = former_time::restored(&source.rel, index) {
                 source.rel = rel;

@@ -14,11 +14,11 @@ use crate::relations::join::region::{Region, Set, Step};
 use crate::relations::{Kind, Rel, join};
 
 /// What hints look like.
-pub(crate) const UID_HINT: &str = "SELECT /*+ STATE_UID('name') */ … GROUP BY … names the state of that aggregate; \
-    STATE_TTL('t' = '1 h') says how long the state over table t lives.";
+pub(crate) const UID_HINT: &str = "SELECT /*+ STATE_UID('name') */ … GROUP BY … names the state of that aggregate; STATE_TTL('t' = '1 h') \
+     sets the time to live of the state for table t.";
 
-const RETRY_HINT: &str = "A row finds what its lookup table holds when it comes; the table's option \
-    'lookup.full-cache.periodic-reload.interval' says how often that is read again.";
+const RETRY_HINT: &str = "Each row is joined with the lookup table's contents at the time it arrives; the table option \
+     'lookup.full-cache.periodic-reload.interval' sets how often they are reloaded.";
 
 /// Hints that say how Flink is to join.
 const WITHOUT_EFFECT: [&str; 6] = ["BROADCAST", "SHUFFLE_HASH", "SHUFFLE_MERGE", "NEST_LOOP", "LOOKUP", "MULTI_JOIN"];
@@ -86,12 +86,12 @@ pub(super) fn in_hinted_order(source: &Source, hints: &[ast::OptimizerHint], at:
         let relation = source.relations.iter().find(|relation| relation.name.as_deref() == Some(name));
         let Some(first) = relation.and_then(|relation| relation.columns.first()) else {
             return Err(invalid(at, format!("JOIN_ORDER names {name}, which this query does not read"))
-                .with_hint("Name the table as FROM does, by its alias if it has one."));
+                .with_hint("Use the table's name from the FROM clause, or its alias if it has one."));
         };
         let set = region.reads(&region.exprs[*first]);
         if order.contains(&set) || !set.is_power_of_two() {
-            return Err(invalid(at, format!("JOIN_ORDER cannot give {name} a place of its own")).with_hint(
-                "Name each relation once. Only inner joins that event time does not bound can be put in another order.",
+            return Err(invalid(at, format!("JOIN_ORDER cannot reorder {name}")).with_hint(
+                "List each relation once. Only inner joins that are not bounded by event time can be reordered.",
             ));
         }
         order.push(set);
@@ -140,7 +140,7 @@ impl StateTtls {
                 });
                 if !relations.filter_map(name_of).any(|name| name == table) {
                     return Err(invalid(at, format!("STATE_TTL names {table}, which this query does not read"))
-                        .with_hint("Name the table as FROM does, by its alias if it has one."));
+                        .with_hint("Use the table's name from the FROM clause, or its alias if it has one."));
                 }
                 of.push((table.to_owned(), units::option_duration_ms(time).map_err(|why| placed(at, why))?));
             }
@@ -176,8 +176,8 @@ impl StateTtls {
             [] => Ok(None),
             [(_, ttl_ms)] => Ok(Some(*ttl_ms)),
             [(first, _), (second, _), ..] => {
-                Err(invalid(at, format!("STATE_TTL names {first} and {second}, of which the query keeps one state"))
-                    .with_hint("Name one of them."))
+                Err(invalid(at, format!("STATE_TTL names {first} and {second}, which share the same state"))
+                    .with_hint("Specify only one of them."))
             }
         }
     }

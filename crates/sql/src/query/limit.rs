@@ -85,7 +85,7 @@ impl Binder<'_> {
         let in_time = leads_in_time(&order, &rel);
         if !in_time && !self.nested {
             let line = place.line;
-            self.catalog.remark(format!("line {line}: ORDER BY has no effect without LIMIT: a stream has no end"));
+            self.catalog.remark(format!("line {line}: ORDER BY has no effect without LIMIT: a stream is unbounded"));
         }
         let rel = if in_time { by_event_time(rel, order.clone(), place)? } else { rel };
         Ok(SortedRel { rel, order, width })
@@ -158,10 +158,10 @@ fn counted(
 
 pub(crate) fn sorts(order_by: &ast::OrderBy, at: Location) -> Result<&[ast::OrderByExpr]> {
     let ast::OrderBy { kind, interpolate } = order_by;
-    refuse_if(interpolate.is_some(), at, "INTERPOLATE", "Leave it out.")?;
+    refuse_if(interpolate.is_some(), at, "INTERPOLATE", "Remove it.")?;
     match kind {
         ast::OrderByKind::Expressions(sorts) => Ok(sorts),
-        ast::OrderByKind::All(_) => Err(unsupported(at, "ORDER BY ALL", "Name the columns.")),
+        ast::OrderByKind::All(_) => Err(unsupported(at, "ORDER BY ALL", "List the columns explicitly.")),
     }
 }
 
@@ -192,13 +192,14 @@ fn count(query: &ast::Query, at: Location) -> Result<Count> {
     if let Some(ast::Fetch { with_ties, percent, quantity }) = &query.fetch {
         refuse_if(*with_ties || *percent, at, "FETCH with TIES or PERCENT", "Write LIMIT n, or filter by RANK().")?;
         let rows = quantity.as_ref().map_or(Ok(1), |rows| number(rows, at))?;
-        refuse_if(count.rows.replace(rows).is_some(), at, "LIMIT beside FETCH", "Write one of them.")?;
+        refuse_if(count.rows.replace(rows).is_some(), at, "LIMIT together with FETCH", "Use only one of them.")?;
     }
     Ok(count)
 }
 
 fn number(expr: &ast::Expr, at: Location) -> Result<u64> {
     let number = expr.to_string().parse();
-    number
-        .map_err(|_| invalid(start(expr.span(), at), format!("{expr} is no number of rows")).with_hint("Write it out."))
+    number.map_err(|_| {
+        invalid(start(expr.span(), at), format!("{expr} is not a valid row count")).with_hint("Use an integer literal.")
+    })
 }

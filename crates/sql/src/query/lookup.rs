@@ -51,7 +51,7 @@ impl Binder<'_> {
             ) => (false, constraint),
             Some(JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint)) => (true, constraint),
             Some(_) => {
-                let what = "this JOIN with what is found for each row";
+                let what = "this join type with a lookup table or UNNEST";
                 return Err(unsupported(at, what, "INNER, CROSS and LEFT JOIN are supported."));
             }
         };
@@ -59,7 +59,7 @@ impl Binder<'_> {
             JoinConstraint::None => None,
             JoinConstraint::On(condition) => Some(condition),
             JoinConstraint::Using(_) | JoinConstraint::Natural => {
-                return Err(unsupported(at, "USING with what is found for each row", "Write ON a.x = b.x."));
+                return Err(unsupported(at, "USING with a lookup table or UNNEST", "Write ON a.x = b.x."));
             }
         };
         match unnested(factor, at)? {
@@ -117,7 +117,7 @@ impl Binder<'_> {
         }
         if outer {
             if rest.is_some() {
-                let what = "LEFT JOIN FOR SYSTEM_TIME AS OF with a condition that is no equality";
+                let what = "LEFT JOIN FOR SYSTEM_TIME AS OF with a non-equality condition";
                 return Err(unsupported(
                     place,
                     what,
@@ -141,7 +141,7 @@ impl Binder<'_> {
     pub(crate) fn is_of_event_time(&self, left: &Source, factor: &TableFactor, at: Location) -> Result<bool> {
         let TableFactor::Table { version: Some(version), .. } = factor else { return Ok(false) };
         let TableVersion::ForSystemTimeAsOf(time) = version else {
-            return Err(unsupported(at, "this form of a table's version", EXAMPLE));
+            return Err(unsupported(at, "this table version syntax", EXAMPLE));
         };
         let place = start(time.span(), at);
         let value = Context::new(left.scope(), place, self.time_zone).bind(time)?;
@@ -153,7 +153,7 @@ impl Binder<'_> {
         if is_now {
             return Ok(false);
         }
-        let hint = "It takes a column that is PROCTIME(), or an event time, which has a WATERMARK.";
+        let hint = "Use a PROCTIME() column, or an event time column with a WATERMARK.";
         Err(unsupported(place, format!("FOR SYSTEM_TIME AS OF {time}"), hint))
     }
 
@@ -165,7 +165,7 @@ impl Binder<'_> {
             Some(Entry::Table(table, _)) => table,
             Some(Entry::View(_)) => {
                 let what = format!("FOR SYSTEM_TIME AS OF on the view {}", ident.value);
-                return Err(unsupported(at, what, "Name a table."));
+                return Err(unsupported(at, what, "Use a table instead."));
             }
             None => return Err(self.no_table(&ident.value, at)),
         };
@@ -176,13 +176,13 @@ impl Binder<'_> {
             let able = weir_connector_kinds::nameable().filter(|kind| kind.descriptor().lookup);
             let mut able: Vec<String> = able.map(|kind| format!("'{kind}'")).collect();
             able.sort();
-            return Err(unsupported(at, what, format!("Look tables of {} up.", able.join(" and "))));
+            return Err(unsupported(at, what, format!("Lookup joins support the connectors {}.", able.join(" and "))));
         }
         refuse_if(
             !table.connector.brings().is_inserts() || table.connector.is_upsert(),
             at,
-            &format!("a lookup join with table {}, whose format has changes", table.name),
-            "Look a table of inserts up.",
+            &format!("a lookup join with table {}, which has a changelog format,", table.name),
+            "Use an insert-only lookup table.",
         )?;
         Ok(table)
     }

@@ -28,7 +28,7 @@ use crate::syntax::match_recognize::{ROWS, WITHIN};
 use readings::Readings;
 
 /// How rows are to be ordered.
-const ORDERS: &str = "Write ORDER BY with the column of the table's WATERMARK first, or one AS PROCTIME().";
+const ORDERS: &str = "Start ORDER BY with the table's WATERMARK column, or with a column AS PROCTIME().";
 
 impl Binder<'_> {
     /// `table MATCH_RECOGNIZE (…)`
@@ -49,7 +49,8 @@ impl Binder<'_> {
         };
         let source = self.rows_to_match(table, at)?;
         if let Some(ast::RowsPerMatch::AllRows(_)) = rows_per_match {
-            let hint = "Flink refuses it, too. Write ONE ROW PER MATCH, and ARRAY_AGG(A.price) for what all rows have.";
+            let hint = "Flink does not support it either. Write ONE ROW PER MATCH, and ARRAY_AGG(A.price) to collect \
+                 the values of all rows.";
             return Err(unsupported(at, "ALL ROWS PER MATCH", hint));
         }
         let cx = Context::new(source.scope(), at, self.time_zone);
@@ -125,15 +126,12 @@ fn ordered(cx: Context<'_>, order_by: &[ast::OrderByExpr], input: &Rel) -> Resul
     let place = start(first.expr.span(), cx.at);
     let order = order_by.iter().map(|sort| cx.sort(sort)).collect::<Result<Vec<_>>>()?;
     let Some(time) = time_of(&order[0].expr, input) else {
-        return Err(invalid(
-            place,
-            format!("{} is no time attribute, by which rows must be ordered first", first.expr),
-        )
-        .with_hint(ORDERS));
+        return Err(invalid(place, format!("{} is not a time attribute; ORDER BY must start with one", first.expr))
+            .with_hint(ORDERS));
     };
     if order[0].descending {
-        return Err(invalid(place, "rows are matched as time goes on: the order of time must be ascending")
-            .with_hint("Leave DESC out."));
+        return Err(invalid(place, "rows are matched in time order: the time attribute must be ascending")
+            .with_hint("Remove DESC."));
     }
     Ok((time, order))
 }
@@ -145,10 +143,13 @@ fn partitioned(cx: Context<'_>, key: &ast::Expr, order: &[Sort]) -> Result<usize
         return Err(unsupported(place, "PARTITION BY anything but columns", "Compute it in a subquery."));
     };
     if value.data_type.is_nested() {
-        return Err(unsupported(place, format!("PARTITION BY {}", value.type_name()), "Name its fields."));
+        return Err(unsupported(place, format!("PARTITION BY {}", value.type_name()), "List its fields instead."));
     }
     if order[0].expr == value.expr {
-        return Err(invalid(place, "PARTITION BY the time that rows are ordered by: a match could have no second row"));
+        return Err(invalid(
+            place,
+            "cannot PARTITION BY the time attribute of ORDER BY: a match could have no second row",
+        ));
     }
     Ok(index)
 }
@@ -212,7 +213,7 @@ impl<'a> Rows<'a> {
             if symbol.value == WITHIN && symbol.quote_style.is_none() {
                 let ms = interval_ms(definition, place)?;
                 if ms <= 0 {
-                    return Err(invalid(place, "WITHIN takes an interval that is longer than nothing"));
+                    return Err(invalid(place, "WITHIN requires a positive interval"));
                 }
                 within_ms = Some(ms);
                 continue;

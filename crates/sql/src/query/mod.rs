@@ -85,12 +85,12 @@ impl<'a> Binder<'a> {
             format_clause,
             pipe_operators,
         } = query;
-        refuse_if(!locks.is_empty() || for_clause.is_some(), at, "FOR UPDATE and the like", "Leave it out.")?;
-        refuse_if(settings.is_some() || format_clause.is_some(), at, "SETTINGS and FORMAT", "Leave it out.")?;
+        refuse_if(!locks.is_empty() || for_clause.is_some(), at, "FOR UPDATE or a similar clause", "Remove it.")?;
+        refuse_if(settings.is_some() || format_clause.is_some(), at, "SETTINGS and FORMAT", "Remove it.")?;
         refuse_if(!pipe_operators.is_empty(), at, "the pipe |>", "Nest the queries.")?;
         let mut binder = self.clone();
         if let Some(with) = with {
-            refuse_if(with.recursive, at, "WITH RECURSIVE", "Write the steps out.")?;
+            refuse_if(with.recursive, at, "WITH RECURSIVE", "Write each step explicitly.")?;
             for cte in &with.cte_tables {
                 let ast::Cte { alias, query, from, materialized, closing_paren_token: _ } = cte;
                 refuse_if(
@@ -120,7 +120,7 @@ impl<'a> Binder<'a> {
                 self.named(&names, at)
             }
             SetExpr::Insert(_) | SetExpr::Update(_) | SetExpr::Delete(_) | SetExpr::Merge(_) => {
-                Err(unsupported(at, "a statement within a query", "Write it as a statement of its own."))
+                Err(unsupported(at, "a statement within a query", "Write it as a separate statement."))
             }
         }
     }
@@ -167,9 +167,9 @@ impl<'a> Binder<'a> {
             (source.rel, hinted) = (joined, true);
         }
         let groups = match group_by {
-            GroupByExpr::All(_) => return Err(unsupported(at, "GROUP BY ALL", "Name the columns.")),
+            GroupByExpr::All(_) => return Err(unsupported(at, "GROUP BY ALL", "List the columns explicitly.")),
             GroupByExpr::Expressions(exprs, modifiers) => {
-                refuse_if(!modifiers.is_empty(), at, "GROUP BY … WITH", "Leave it out.")?;
+                refuse_if(!modifiers.is_empty(), at, "GROUP BY … WITH", "Remove it.")?;
                 exprs
             }
         };
@@ -177,13 +177,13 @@ impl<'a> Binder<'a> {
         items.qualify = select.qualify.as_ref();
         let windows = &select.named_window;
         if let Some(rel) = self.aggregate(&source, groups, &mut items, having.as_ref(), (windows, hint.clone()), at)? {
-            let beside = "Filter by the rank in a query around this one.";
-            refuse_if(select.qualify.is_some(), at, "QUALIFY beside GROUP BY", beside)?;
+            let beside = "Filter on the rank in an outer query.";
+            refuse_if(select.qualify.is_some(), at, "QUALIFY with GROUP BY", beside)?;
             let rel = if distinct { aggregate::distinct(rel, None, at)? } else { rel };
             return Ok((rel, items.order));
         }
         if hint.is_some() && !distinct && !hinted {
-            return Err(invalid(at, "STATE_UID on a SELECT that keeps no state").with_hint(UID_HINT));
+            return Err(invalid(at, "STATE_UID cannot be used on a SELECT that keeps no state").with_hint(UID_HINT));
         }
         if let Some(having) = having {
             return Err(invalid(start(having.span(), at), "HAVING without GROUP BY").with_hint("Use WHERE."));
@@ -245,9 +245,14 @@ impl<'a> Binder<'a> {
                     "table hints",
                     "Use the table's options.",
                 )?;
-                refuse_if(version.is_some(), at, "FOR SYSTEM_TIME AS OF", "Name a table as it was after a JOIN.")?;
+                refuse_if(
+                    version.is_some(),
+                    at,
+                    "FOR SYSTEM_TIME AS OF",
+                    "Use it on the table on the right side of a JOIN.",
+                )?;
                 let rest = *with_ordinality || !partitions.is_empty() || json_path.is_some() || sample.is_some();
-                refuse_if(rest, at, "this form of a table", "Name the table alone.")?;
+                refuse_if(rest, at, "this form of table reference", "Use only the table name.")?;
                 let rel = match args {
                     Some(args) => self.window_function(&table_function(name, args, at)?, at)?,
                     None => self.named(&idents(name, at)?, at)?,
@@ -275,7 +280,7 @@ impl<'a> Binder<'a> {
                 }
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
-                refuse_if(alias.is_some(), at, "an alias of several tables", "Write (SELECT * FROM …) AS alias.")?;
+                refuse_if(alias.is_some(), at, "an alias for several tables", "Write (SELECT * FROM …) AS alias.")?;
                 self.joined(table_with_joins, at)
             }
             TableFactor::UNNEST { .. } => Err(unsupported(at, "UNNEST", "Name elements: array[1].")),
@@ -288,7 +293,7 @@ impl<'a> Binder<'a> {
 /// `FROM function(…)`, as it is within `TABLE(…)`.
 fn table_function(name: &ast::ObjectName, args: &ast::TableFunctionArgs, at: Location) -> Result<ast::Expr> {
     let ast::TableFunctionArgs { args, settings } = args;
-    refuse_if(settings.is_some(), at, "SETTINGS", "Leave it out.")?;
+    refuse_if(settings.is_some(), at, "SETTINGS", "Remove it.")?;
     let list = ast::FunctionArgumentList { duplicate_treatment: None, args: args.clone(), clauses: Vec::new() };
     Ok(ast::Expr::Function(ast::Function {
         name: name.clone(),

@@ -57,7 +57,7 @@ impl Binder<'_> {
             }
             // The partners of a left row are a subquery that names it.
             [true, true] => {
-                let what = "a subquery that names both sides of a RIGHT or FULL JOIN";
+                let what = "a subquery that references both sides of a RIGHT or FULL JOIN";
                 refuse_if(kind != JoinKind::Left, at, what, "Write a LEFT JOIN.")?;
                 let row = OuterRow(self.catalog.number());
                 let within = |expr: &Expr| from_within(expr, row, &left.rel.columns);

@@ -81,9 +81,9 @@ impl<'e> Selection<'e> {
             if self.distinct {
                 return Err(invalid(
                     at,
-                    format!("SELECT DISTINCT does not select {}, by which it is sorted", sort.expr),
+                    format!("for SELECT DISTINCT, ORDER BY expression {} must appear in the select list", sort.expr),
                 )
-                .with_hint("Select it, or leave DISTINCT out."));
+                .with_hint("Select it, or remove DISTINCT."));
             }
             self.items.push(Item::unnamed(value.clone(), at));
             self.order.hidden += 1;
@@ -115,8 +115,11 @@ impl<'e> Selection<'e> {
             ControlFlow::Continue(()) => Ok(written),
             ControlFlow::Break(name) => {
                 let at = start(name.span, cx.at);
-                Err(invalid(at, format!("column {} is ambiguous: the query selects two", name.value))
-                    .with_hint("Name them apart with AS."))
+                Err(invalid(
+                    at,
+                    format!("column {} is ambiguous: the query selects two columns with this name", name.value),
+                )
+                .with_hint("Give them distinct aliases with AS."))
             }
         }
     }
@@ -129,7 +132,10 @@ impl Context<'_> {
         let columns = self.scope.columns.len();
         match number.checked_sub(1).filter(|index| *index < columns) {
             Some(index) => self.sort_by(&self.column(index), sort),
-            None => Err(invalid(start(sort.expr.span(), self.at), format!("ORDER BY {number} of {columns} columns"))),
+            None => Err(invalid(
+                start(sort.expr.span(), self.at),
+                format!("ORDER BY position {number} is out of range for {columns} columns"),
+            )),
         }
     }
 }

@@ -39,7 +39,11 @@ impl Binder<'_> {
                     items.push(Item { name, expr: ItemExpr::Ast(expr), at: start(expr.span(), at) });
                 }
                 SelectItem::ExprWithAliases { expr, .. } => {
-                    return Err(unsupported(start(expr.span(), at), "several aliases of one expression", "Give one."));
+                    return Err(unsupported(
+                        start(expr.span(), at),
+                        "more than one alias for an expression",
+                        "Give one.",
+                    ));
                 }
                 SelectItem::Wildcard(options) => {
                     plain_wildcard(options, at)?;
@@ -52,7 +56,7 @@ impl Binder<'_> {
                 }
             }
             if items.len() > COLUMNS_MAX {
-                return Err(invalid(at, format!("SELECT gives more than {COLUMNS_MAX} columns")));
+                return Err(invalid(at, format!("SELECT returns more than {COLUMNS_MAX} columns")));
             }
         }
         Ok(items)
@@ -67,7 +71,7 @@ impl Binder<'_> {
         items: &mut Vec<Item<'_>>,
     ) -> Result<()> {
         let SelectItemQualifiedWildcardKind::ObjectName(name) = kind else {
-            return Err(unsupported(at, "* of an expression", "Name the columns."));
+            return Err(unsupported(at, "* on an expression", "List the columns explicitly."));
         };
         let parts: Vec<Ident> = name.0.iter().filter_map(|part| part.as_ident().cloned()).collect();
         let at = parts.first().map_or(at, |part| start(part.span, at));
@@ -159,8 +163,9 @@ impl Item<'_> {
         let mut weight = 0_u32;
         columns_of(&value.expr, &mut |index| weight = weight.saturating_add(input[index].weight));
         if weight > WEIGHT_MAX {
-            return Err(invalid(self.at, format!("column {name} grows to more than {WEIGHT_MAX} terms"))
-                .with_hint("Views are written out where they are read: use a column less often in the next view."));
+            return Err(invalid(self.at, format!("column {name} expands to more than {WEIGHT_MAX} terms")).with_hint(
+                "Views are inlined where they are used: reference each column fewer times in the next view.",
+            ));
         }
         if nesting(&value.data_type) > NESTED_MAX {
             return Err(invalid(self.at, format!("column {name} nests more than {NESTED_MAX} types")));
@@ -207,7 +212,12 @@ fn plain_wildcard(options: &ast::WildcardAdditionalOptions, at: Location) -> Res
         || opt_replace.is_some()
         || opt_rename.is_some()
         || opt_alias.is_some();
-    refuse_if(extra, start(wildcard_token.0.span, at), "* with EXCEPT, REPLACE and the like", "Name the columns.")
+    refuse_if(
+        extra,
+        start(wildcard_token.0.span, at),
+        "* with EXCEPT, REPLACE or a similar modifier",
+        "List the columns explicitly.",
+    )
 }
 
 pub(crate) fn refuse_exotic(select: &Select, at: Location) -> Result<()> {
@@ -241,21 +251,21 @@ pub(crate) fn refuse_exotic(select: &Select, at: Location) -> Result<()> {
     refuse_if(
         select_modifiers.is_some() || top.is_some() || exclude.is_some(),
         at,
-        "TOP and other modifiers",
-        "Leave it out.",
+        "TOP or a similar modifier",
+        "Remove it.",
     )?;
     refuse_if(into.is_some(), at, "SELECT INTO", "Write INSERT INTO t SELECT ….")?;
     refuse_if(
         !lateral_views.is_empty() || prewhere.is_some() || !connect_by.is_empty(),
         at,
         "LATERAL VIEW, PREWHERE and CONNECT BY",
-        "Leave it out.",
+        "Remove it.",
     )?;
     refuse_if(
         !cluster_by.is_empty() || !distribute_by.is_empty() || !sort_by.is_empty(),
         at,
         "CLUSTER BY, DISTRIBUTE BY and SORT BY",
-        "Leave it out.",
+        "Remove it.",
     )?;
     refuse_if(
         value_table_mode.is_some() || *flavor != ast::SelectFlavor::Standard,

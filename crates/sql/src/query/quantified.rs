@@ -52,7 +52,7 @@ impl Scalars<'_> {
             let (nullable, found) =
                 (wanted.nullable, Value::new(column(index), found.data_type.clone(), found.nullable));
             let Expr::BinaryExpr(compared) = cx.compared(wanted, asks.op, found.clone())?.expr else {
-                return Err(Error::internal("a comparison that is none"));
+                return Err(Error::internal("expected a comparison operator"));
             };
             let data_type = compared.right.get_type(&schema).map_err(internal)?;
             let wanted = Value::new(*compared.left, data_type.clone(), nullable);

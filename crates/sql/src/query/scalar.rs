@@ -87,14 +87,14 @@ impl<'a> Scalars<'a> {
                 outer |= expr.contains_outer();
             }
             // The standard makes it an aggregate of the query around.
-            let hint = "Aggregate in a query within that one, and name its column.";
-            refuse_if(outer && !own, at, "an aggregate of nothing but the row around a subquery", hint)?;
+            let hint = "Compute the aggregate in a derived table of the outer query, and refer to its column.";
+            refuse_if(outer && !own, at, "an aggregate over only outer columns in a correlated subquery", hint)?;
         }
         let calls: Vec<Call> = calls.iter().map(|call| call.map(|expr| self.compared(expr, false))).collect();
         let (rel, joined) = with_scalars(Arc::clone(&source.rel), self.found())?;
-        let hint =
-            "Windows take rows once, and a subquery's value changes: join a table FOR SYSTEM_TIME AS OF instead.";
-        refuse_if(windowed && !joined.is_empty(), at, "a subquery within an aggregate over windows", hint)?;
+        let hint = "Windows process each row once, but a subquery's value can change: join a table FOR SYSTEM_TIME AS \
+             OF instead.";
+        refuse_if(windowed && !joined.is_empty(), at, "a subquery within a window aggregate", hint)?;
         let calls = calls.iter().map(|call| call.map(|expr| joined.resolve(expr))).collect();
         Ok((Source { rel, relations: source.relations.clone() }, calls))
     }
@@ -150,7 +150,7 @@ impl<'a> Scalars<'a> {
         let width = keys.len();
         if rel.columns.len() != width + 1 {
             let selected = rel.columns.len() - width;
-            return Err(invalid(at, format!("a subquery that stands for a value selects {selected} columns"))
+            return Err(invalid(at, format!("a scalar subquery must return one column, not {selected}"))
                 .with_hint("Select one."));
         }
         let (data_type, mut value) = (rel.columns[width].data_type.clone(), column(width));
@@ -184,8 +184,9 @@ impl Subqueries for Scalars<'_> {
             (ast::Expr::Subquery(query), _) => self.scalar(cx, query),
             (_, Some(asks)) => self.quantified(cx, &asks),
             (_, None) => {
-                let hint = "They take =, <>, <, <=, > and >=; several values at once take = ANY and <> ALL.";
-                Err(unsupported(cx.at, "this comparison with ALL or ANY rows", hint))
+                let hint = "Supported operators are =, <>, <, <=, > and >=; lists of values support only = ANY and <> \
+                     ALL.";
+                Err(unsupported(cx.at, "this comparison with ALL or ANY", hint))
             }
         }
     }
@@ -346,7 +347,7 @@ fn is_computable(expr: &Expr) -> bool {
 fn gathered(rel: Arc<Rel>, (width, is_asked): (usize, bool), at: Location) -> Result<(Arc<Rel>, Expr)> {
     let value = &rel.columns[width];
     let Some(data_type) = result_type(AggregateFunction::ArrayAgg, &value.data_type) else {
-        let what = format!("a subquery that stands for a value of {}", weir_functions::types::name(&value.data_type));
+        let what = format!("a scalar subquery of type {}", weir_functions::types::name(&value.data_type));
         return Err(unsupported(at, what, "Select a field of it, or join the tables."));
     };
     let columns = rel.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() });

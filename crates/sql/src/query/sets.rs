@@ -59,7 +59,7 @@ impl Binder<'_> {
             SetQuantifier::All => true,
             SetQuantifier::None | SetQuantifier::Distinct => false,
             _ => {
-                let hint = format!("Write {op} or {op} ALL: columns go together by their places.");
+                let hint = format!("Write {op} or {op} ALL: columns are matched by position.");
                 return Err(unsupported(right_at, format!("{op} {quantifier}"), hint));
             }
         };
@@ -69,7 +69,7 @@ impl Binder<'_> {
             return Err(unsupported(
                 right_at,
                 format!("{op} of more than {BRANCHES_MAX} relations"),
-                "A view is written out wherever it is read: read it once, and group or join what it has.",
+                "A view is inlined wherever it is used: read it once, and group or join its rows.",
             ));
         }
         let columns = common(&left.columns, &right.columns, &what, (self.time_zone, right_at))?;
@@ -94,15 +94,14 @@ impl Binder<'_> {
 /// The columns that two relations have in common, by their places.
 fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str, Location)) -> Result<Vec<Column>> {
     if left.len() != right.len() {
-        let message = format!("{what} of {} columns and {} columns", left.len(), right.len());
-        return Err(invalid(at, message).with_hint("Select as many columns on both sides."));
+        let message = format!("{what} cannot combine {} columns and {} columns", left.len(), right.len());
+        return Err(invalid(at, message).with_hint("Select the same number of columns on both sides."));
     }
     let pair = |(a, b): (&Column, &Column)| {
         let Some(data_type) = types::common(&a.data_type, &b.data_type) else {
             let typed = |column: &Column| format!("column {} {}", column.name, types::name(&column.data_type));
-            return Err(
-                invalid(at, format!("{what} of {} and {}", typed(a), typed(b))).with_hint("CAST them to one type.")
-            );
+            return Err(invalid(at, format!("{what} cannot combine {} and {}", typed(a), typed(b)))
+                .with_hint("CAST them to a common type."));
         };
         // Instants as local time move by hours, and watermarks do not.
         let moves = time_zone != "UTC" && is_instant(a) != is_instant(b);

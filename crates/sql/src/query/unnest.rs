@@ -31,7 +31,7 @@ pub(crate) fn unnested(factor: &TableFactor, at: Location) -> Result<Option<Unne
         TableFactor::UNNEST { alias, array_exprs, with_offset, with_offset_alias, with_ordinality } => {
             refuse_if(*with_offset || with_offset_alias.is_some(), at, "WITH OFFSET", "Write WITH ORDINALITY.")?;
             let [array] = array_exprs.as_slice() else {
-                return Err(unsupported(at, "UNNEST of several arrays", "Join one UNNEST after the other."));
+                return Err(unsupported(at, "UNNEST of several arrays", "Use a separate join for each UNNEST."));
             };
             let at = start(array.span(), at);
             Ok(Some(Unnested { array, alias: alias.as_ref(), ordinality: *with_ordinality, at }))
@@ -39,7 +39,11 @@ pub(crate) fn unnested(factor: &TableFactor, at: Location) -> Result<Option<Unne
         TableFactor::Function { lateral: true, name, args, with_ordinality, alias } => {
             if !name.to_string().eq_ignore_ascii_case("UNNEST") {
                 let what = format!("the table function {name}");
-                return Err(unsupported(at, what, "UNNEST is, and so are the window functions."));
+                return Err(unsupported(
+                    at,
+                    what,
+                    "The supported table functions are UNNEST and the window functions.",
+                ));
             }
             let [FunctionArg::Unnamed(FunctionArgExpr::Expr(array))] = args.as_slice() else {
                 return Err(invalid(at, "UNNEST takes one array").with_hint(EXAMPLE));
@@ -143,7 +147,7 @@ fn elements(data_type: &DataType) -> Option<Vec<Column>> {
 /// `AS t (a, b)`; `AS x` names the only column too.
 fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Result<()> {
     let Some(TableAlias { explicit: _, name, columns, at: other }) = alias else { return Ok(()) };
-    refuse_if(other.is_some(), name.span.start, "AT in an alias", "Leave it out.")?;
+    refuse_if(other.is_some(), name.span.start, "AT in an alias", "Remove it.")?;
     if columns.is_empty() {
         if let [only] = found
             && only.name == "f0"
@@ -153,7 +157,7 @@ fn name(found: &mut [Column], alias: Option<&TableAlias>, at: Location) -> Resul
         return Ok(());
     }
     if columns.len() != found.len() {
-        let message = format!("{} names for the {} columns of UNNEST", columns.len(), found.len());
+        let message = format!("{} names specified for the {} columns of UNNEST", columns.len(), found.len());
         return Err(invalid(start(name.span, at), message).with_hint(format!(
             "Its columns are {}.",
             found.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ")

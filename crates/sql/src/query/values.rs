@@ -54,8 +54,11 @@ impl Binder<'_> {
                 columns = vec![Vec::with_capacity(values.rows.len()); row.content.len()];
             }
             if columns.len() != row.content.len() {
-                let message =
-                    format!("a row of VALUES has {} values, the first one {}", row.content.len(), columns.len());
+                let message = format!(
+                    "a row of VALUES has {} values, but the first row has {}",
+                    row.content.len(),
+                    columns.len()
+                );
                 return Err(invalid(place, message));
             }
             for (column, expr) in columns.iter_mut().zip(&row.content) {
@@ -67,12 +70,8 @@ impl Binder<'_> {
         for (index, values) in columns.iter_mut().enumerate() {
             let Some(common) = types::common_all(values.iter().map(|value| &value.data_type)) else {
                 let given: Vec<DataType> = values.iter().map(|value| value.data_type.clone()).collect();
-                let message = format!(
-                    "column {} of VALUES has types that do not go together: {}",
-                    index + 1,
-                    types::list(&given)
-                );
-                return Err(invalid(at, message).with_hint("CAST them to one type."));
+                let message = format!("column {} of VALUES has incompatible types: {}", index + 1, types::list(&given));
+                return Err(invalid(at, message).with_hint("CAST them to a common type."));
             };
             // A column of nulls alone takes the type of whatever it is written to.
             let common = if common == DataType::Null && values.len() > 1 { DataType::Utf8 } else { common };

@@ -43,14 +43,18 @@ impl Binder<'_> {
         at: Location,
     ) -> Result<Source> {
         let TableFactor::Table { version: Some(TableVersion::ForSystemTimeAsOf(time)), .. } = factor else {
-            return Err(unsupported(at, "this form of a table's version", EXAMPLE));
+            return Err(unsupported(at, "this table version syntax", EXAMPLE));
         };
         let left = Source { rel: timed(&left.rel), ..left };
         let place = start(time.span(), at);
         let value = Context::new(left.scope(), place, self.time_zone).bind(time)?;
         let time_of_left = column_index(&value.expr).filter(|index| left.rel.columns[*index].role.is_event_time());
         let Some(time_of_left) = time_of_left else {
-            return Err(unsupported(place, format!("FOR SYSTEM_TIME AS OF {time}, which is no event time"), EXAMPLE));
+            return Err(unsupported(
+                place,
+                format!("FOR SYSTEM_TIME AS OF {time}, which is not an event time attribute,"),
+                EXAMPLE,
+            ));
         };
         if !matches!(constraint, JoinConstraint::On(_) | JoinConstraint::Using(_)) {
             return Err(invalid(at, "FOR SYSTEM_TIME AS OF needs ON").with_hint(EXAMPLE));
@@ -64,8 +68,11 @@ impl Binder<'_> {
         }
         let mut right = self.factor(&latest, at)?;
         let Some(versions) = versions(&right.rel) else {
-            return Err(invalid(at, format!("{latest} has no versions"))
-                .with_detail("It takes a table with a PRIMARY KEY and a WATERMARK, or a view with the first or last row of each key by event time.")
+            return Err(invalid(at, format!("{latest} is not a versioned table"))
+                .with_detail(
+                    "A temporal join requires a table with a PRIMARY KEY and a WATERMARK, or a view with the \
+                     first or last row of each key by event time.",
+                )
                 .with_hint(EXAMPLE));
         };
         right.rel = Arc::clone(&versions.rel);
@@ -119,7 +126,7 @@ impl Binder<'_> {
             let detail = format!(
                 "{name} must be compared in its own type, or in a wider integer or DECIMAL type; CAST the other side."
             );
-            return Err(invalid(at, format!("ON has no equality with {name}, which tells versions apart"))
+            return Err(invalid(at, format!("ON has no equality with {name}, a key column of the versioned table"))
                 .with_detail(detail)
                 .with_hint(EXAMPLE));
         }

@@ -30,7 +30,8 @@ const FUNCTIONS: [(&str, &[&str]); 4] = [
 fn example(name: &str) -> &'static str {
     match name {
         "CUMULATE" => {
-            "Write CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR, INTERVAL '1' DAY): step, then the greatest size."
+            "Write CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR, INTERVAL '1' DAY): step, then maximum \
+             size."
         }
         "SESSION" => "Write SESSION(TABLE t PARTITION BY key, DESCRIPTOR(ts), INTERVAL '10' MINUTE).",
         _ => {
@@ -61,7 +62,7 @@ impl Binder<'_> {
         };
         let name = function.name.to_string().to_uppercase();
         let Some((name, order)) = FUNCTIONS.into_iter().find(|(known, _)| *known == name) else {
-            let known = "TUMBLE, HOP, CUMULATE and SESSION are.";
+            let known = "Use TUMBLE, HOP, CUMULATE or SESSION.";
             return Err(unsupported(at, format!("the table function {name}"), known));
         };
         let arguments = arguments(name, order, function, at)?;
@@ -70,8 +71,8 @@ impl Binder<'_> {
         let time = self.window_time(name, &rel, arguments.time, at)?;
         let window = window_spec(name, &arguments, at)?;
         if let Some(hidden) = rel.columns.iter().find(|column| WINDOW_COLUMNS.contains(&column.name.as_str())) {
-            return Err(invalid(at, format!("the rows have a column {} already", hidden.name))
-                .with_hint("Call it otherwise where it is selected: window_start AS …."));
+            return Err(invalid(at, format!("the input already has a column {}", hidden.name))
+                .with_hint("Rename it where it is selected: window_start AS …."));
         }
         let rel = self.windowed(rel, (window, partition), time, WINDOW_COLUMNS, at)?;
         match window {
@@ -87,7 +88,7 @@ impl Binder<'_> {
         data: Option<&ast::Expr>,
         at: Location,
     ) -> Result<(Arc<Rel>, Option<Vec<usize>>)> {
-        let missing = || invalid(at, "the window function names no table").with_hint(example(name));
+        let missing = || invalid(at, "the window function has no table argument").with_hint(example(name));
         let table = |value: &ast::Expr| match value {
             ast::Expr::CompoundIdentifier(names) => self.named(names, at),
             ast::Expr::Subquery(query) => self.within().query(query, at),
@@ -111,7 +112,7 @@ impl Binder<'_> {
                 !columns.is_empty(),
                 place,
                 &format!("PARTITION BY in {name}"),
-                "Its windows are those of all rows.",
+                "Its windows are the same for all rows.",
             )?;
             return Ok((rel, None));
         }
@@ -172,9 +173,10 @@ impl Binder<'_> {
             Some(Some(shifted)) => (shifted, None),
             Some(None) if input.columns[time].role.is_event_time() => (window, Some(self.time_zone.to_owned())),
             Some(None) => {
-                let what = format!("such a window of processing time in {}, where clocks are set,", self.time_zone);
-                let hint =
-                    "Take windows of an hour or less, event time, or a 'table.local-time-zone' such as 'GMT+01:00'.";
+                let what =
+                    format!("this processing time window in {}, a time zone whose UTC offset changes,", self.time_zone);
+                let hint = "Use windows of an hour or less, event time, or a fixed-offset 'table.local-time-zone' such \
+                     as 'GMT+01:00'.";
                 return Err(unsupported(at, what, hint));
             }
         };
@@ -225,7 +227,7 @@ fn arguments<'e>(name: &str, order: &[&str], function: &'e ast::Function, at: Lo
         || null_treatment.is_some()
         || over.is_some()
         || !within_group.is_empty();
-    refuse_if(extra, at, "a clause behind a window function", example(name))?;
+    refuse_if(extra, at, "a clause after a window function", example(name))?;
     let FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment: None, args, clauses }) = args else {
         return Err(invalid(at, format!("{name} takes a table, a descriptor and intervals")).with_hint(example(name)));
     };
@@ -237,14 +239,16 @@ fn arguments<'e>(name: &str, order: &[&str], function: &'e ast::Function, at: Lo
             FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) => match order.get(index) {
                 Some(role) => ((*role).to_owned(), value),
                 None => {
-                    return Err(invalid(place, format!("{name} takes {} arguments at most", order.len()))
+                    return Err(invalid(place, format!("{name} takes at most {} arguments", order.len()))
                         .with_hint(example(name)));
                 }
             },
             FunctionArg::Named { name: role, arg: FunctionArgExpr::Expr(value), operator: _ } => {
                 (role.value.to_uppercase(), value)
             }
-            _ => return Err(invalid(place, format!("{arg} is no argument of {name}")).with_hint(example(name))),
+            _ => {
+                return Err(invalid(place, format!("{arg} is not a valid argument of {name}")).with_hint(example(name)));
+            }
         };
         let slot = match role.as_str() {
             role if !order.contains(&role) => {

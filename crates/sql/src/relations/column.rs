@@ -158,6 +158,5 @@ pub(crate) fn numbered_schema(columns: &[Column]) -> Result<DFSchema> {
 
 /// An error of DataFusion that only a defect of the planner can cause.
 pub(crate) fn internal(error: datafusion::error::DataFusionError) -> Error {
-    Error::internal("the planner made an expression that does not hold")
-        .with_detail(weir_functions::failure::reason(&error))
+    Error::internal("the planner produced an invalid expression").with_detail(weir_functions::failure::reason(&error))
 }

@@ -43,7 +43,7 @@ impl Correlated {
             return Ok((rel, Vec::new()));
         }
         if read.keys().any(|index| is_drawn(outer, &value(*index))) {
-            let what = "a subquery that names a random value or the clock of the row around it";
+            let what = "a subquery correlated with a random or clock-dependent value";
             return Err(unsupported(at, what, "Write the rows to a table first, or join them."));
         }
         let first = outer.columns.len() + rel.columns.len();
@@ -190,8 +190,8 @@ impl Unnesting {
             }
             _ => Err(unsupported(
                 self.at,
-                "naming the row around a subquery before a window, a pattern or a join as of a time",
-                "Name it in a query around that: SELECT … FROM (…) WHERE ….",
+                "a correlated column in the input of a window, MATCH_RECOGNIZE or temporal join",
+                "Reference the column in an enclosing query: SELECT … FROM (…) WHERE ….",
             )),
         }
     }

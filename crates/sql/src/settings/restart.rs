@@ -61,7 +61,7 @@ impl Restart {
             (None, []) => EXPONENTIAL_DELAY,
             (None, [only]) => only,
             (None, several) => {
-                let message = format!("there are options of the restart strategies '{}'", several.join("' and '"));
+                let message = format!("options are set for several restart strategies: '{}'", several.join("' and '"));
                 return Err(Error::invalid(message).with_hint("Choose one with 'restart-strategy.type'."));
             }
         };
@@ -114,7 +114,7 @@ pub(super) const TEXTS: &[TextKey] = &[
     ("restart-strategy", STRATEGIES, |settings, value| settings.restart.choose(value)),
     key!(FIXED_DELAY, "restart-strategy.fixed-delay.attempts", "a number", |restart, value|
         limit(value)? => fixed_attempts),
-    key!(EXPONENTIAL_DELAY, "restart-strategy.exponential-delay.backoff-multiplier", "a number from 1", |restart, value|
+    key!(EXPONENTIAL_DELAY, "restart-strategy.exponential-delay.backoff-multiplier", "a number of at least 1", |restart, value|
         permille(value, 1_000, MULTIPLIER_PERMILLE_MAX)? => backoff.multiplier_permille),
     key!(EXPONENTIAL_DELAY, "restart-strategy.exponential-delay.jitter-factor", "a number from 0 to 1", |restart, value|
         permille(value, 0, 1_000)? => backoff.jitter_permille),
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(fixed, RestartStrategy::FixedDelay { attempts_max: None, delay_ms: 100 });
         let two = [(".fixed-delay.attempts", "1"), (".failure-rate.delay", "1 s")];
         let error = of(&two).unwrap_err();
-        assert_eq!(error.message, "there are options of the restart strategies 'failure-rate' and 'fixed-delay'");
+        assert_eq!(error.message, "options are set for several restart strategies: 'failure-rate' and 'fixed-delay'");
         let (_, warnings) = of(&[two[0], two[1], (".type", "fixed-delay")]).unwrap();
         let expected =
             "options 'restart-strategy.failure-rate.*' have no effect: 'restart-strategy.type' is 'fixed-delay'";

@@ -108,7 +108,7 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
         Change::RenameColumn(from, to) => {
             let index = position(&table, from)?;
             if table.columns.iter().any(|column| column.name.value == to.value) {
-                return Err(invalid(to.span.start, format!("column {} exists already", to.value)));
+                return Err(invalid(to.span.start, format!("column {} already exists", to.value)));
             }
             let names = table.primary_key.iter_mut().chain(&mut table.partitioned_by);
             let names = names.chain(table.watermark.iter_mut().map(|(column, _)| column));
@@ -140,7 +140,7 @@ fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, ColumnPo
         let (name, known) = (&column.name, position(table, &column.name).ok());
         let mut index = match (known, modify) {
             (Some(_), false) => {
-                return Err(invalid(name.span.start, format!("column {} exists already", name.value))
+                return Err(invalid(name.span.start, format!("column {} already exists", name.value))
                     .with_hint("Write MODIFY."));
             }
             (None, true) => position(table, name)?,
@@ -159,7 +159,7 @@ fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, ColumnPo
         table.columns.insert(index, ColumnDefinition::clone(column));
     }
     let says = |what: &str, known: bool| match (known, modify) {
-        (true, false) => Err(invalid(items.end, format!("the table has a {what} already")).with_hint("Write MODIFY.")),
+        (true, false) => Err(invalid(items.end, format!("the table already has a {what}")).with_hint("Write MODIFY.")),
         (false, true) => Err(invalid(items.end, format!("the table has no {what}")).with_hint("Write ADD.")),
         _ => Ok(()),
     };

@@ -62,21 +62,21 @@ pub(crate) fn is_invisible(character: char) -> bool {
 fn refuse(character: char, at: Location) -> Result<()> {
     let (what, hint) = match character {
         '‘'..='‟' | '«' | '»' | '‹' | '›' | '´' | '′' | '″' | '＇' | '＂' => {
-            ("a typographic quotation mark", "Type ' around texts, and ` around names.".to_owned())
+            ("a typographic quotation mark", "Use ' around strings, and ` around identifiers.".to_owned())
         }
         '‐'..='―' | '−' => ("a typographic dash", "Type - for minus, and -- before a comment.".to_owned()),
-        '≤' => ("a typographic sign", "Type <=.".to_owned()),
-        '≥' => ("a typographic sign", "Type >=.".to_owned()),
-        '≠' => ("a typographic sign", "Type <>.".to_owned()),
-        '×' => ("a typographic sign", "Type *.".to_owned()),
-        '÷' => ("a typographic sign", "Type /.".to_owned()),
+        '≤' => ("a typographic symbol", "Type <=.".to_owned()),
+        '≥' => ("a typographic symbol", "Type >=.".to_owned()),
+        '≠' => ("a typographic symbol", "Type <>.".to_owned()),
+        '×' => ("a typographic symbol", "Type *.".to_owned()),
+        '÷' => ("a typographic symbol", "Type /.".to_owned()),
         // They are those of ASCII, in the same order.
         '！'..='～' => {
             let narrow = char::from_u32(u32::from(character) - 0xfee0).unwrap_or_default();
-            ("a wide character", format!("Type {narrow}."))
+            ("a full-width character", format!("Type {narrow}."))
         }
         '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-            ("an invisible character that turns the text after it around", "Delete it.".to_owned())
+            ("an invisible bidirectional control character", "Delete it.".to_owned())
         }
         _ if character.is_control() => ("a control character", "Delete it, or save the script as UTF-8.".to_owned()),
         _ => return Ok(()),
@@ -112,25 +112,21 @@ mod tests {
             (
                 "SELECT ‘a’",
                 "column 8: ‘ (U+2018) is a typographic quotation mark",
-                "Type ' around texts, and ` around names.",
+                "Use ' around strings, and ` around identifiers.",
             ),
             (
                 "SELECT “it's",
                 "column 8: “ (U+201C) is a typographic quotation mark",
-                "Type ' around texts, and ` around names.",
+                "Use ' around strings, and ` around identifiers.",
             ),
             (
                 "SELECT 2 – 1",
                 "column 10: – (U+2013) is a typographic dash",
                 "Type - for minus, and -- before a comment.",
             ),
-            ("SELECT 1；", "column 9: ； (U+FF1B) is a wide character", "Type ;."),
-            ("SELECT 2 ≥ 1", "column 10: ≥ (U+2265) is a typographic sign", "Type >=."),
-            (
-                "SELECT \u{202e}1",
-                "column 8: (U+202E) is an invisible character that turns the text after it around",
-                "Delete it.",
-            ),
+            ("SELECT 1；", "column 9: ； (U+FF1B) is a full-width character", "Type ;."),
+            ("SELECT 2 ≥ 1", "column 10: ≥ (U+2265) is a typographic symbol", "Type >=."),
+            ("SELECT \u{202e}1", "column 8: (U+202E) is an invisible bidirectional control character", "Delete it."),
             ("S\0E\0", "column 2: (U+0000) is a control character", "Delete it, or save the script as UTF-8."),
         ] {
             let error = tokens(script).unwrap_err();

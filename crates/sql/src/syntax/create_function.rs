@@ -32,7 +32,7 @@ impl Reader<'_> {
         if self.word("LANGUAGE") {
             let here = self.here();
             if !self.word("JAVA") && !self.word("SCALA") {
-                return Err(unsupported(here, "a function in another language than JAVA and SCALA", NO_CODE));
+                return Err(unsupported(here, "a function in a language other than JAVA or SCALA", NO_CODE));
             }
         }
         if self.word("USING") {
@@ -58,7 +58,7 @@ impl Reader<'_> {
         let name = self.identifier()?;
         let here = self.here();
         if self.parser.peek_token_ref().token == sqlparser::tokenizer::Token::Period {
-            return Err(unsupported(here, "a qualified function name", "Use the function's name alone."));
+            return Err(unsupported(here, "a qualified function name", "Use an unqualified function name."));
         }
         Ok(name)
     }
@@ -79,7 +79,7 @@ impl DropFunction {
 }
 
 const NO_CODE: &str =
-    "Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.";
+    "User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.";
 
 /// The built-in function of a class.
 fn builtin(class: &str, at: Location) -> Result<&'static str> {
@@ -129,7 +129,7 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
                     if function.if_not_exists {
                         continue;
                     }
-                    let message = format!("function {} exists already", function.name.value);
+                    let message = format!("function {} already exists", function.name.value);
                     return Err(
                         invalid(function.name.span.start, message).with_hint("DROP it first, or write IF NOT EXISTS.")
                     );

@@ -118,7 +118,7 @@ impl Reader<'_> {
             }
             self.expect_word("AS")?;
             if table.watermark.is_some() {
-                return Err(invalid(here, "a table has one WATERMARK at most"));
+                return Err(invalid(here, "a table can have at most one WATERMARK"));
             }
             let from = self.here();
             table.watermark = Some((column, self.expr()?));
@@ -145,10 +145,10 @@ impl Reader<'_> {
 
     fn set_key(&mut self, table: &mut CreateTable, columns: Vec<sqlparser::ast::Ident>, here: Location) -> Result<()> {
         if !self.words(&["NOT", "ENFORCED"]) {
-            return Err(invalid(here, "a PRIMARY KEY is not enforced").with_hint("Add NOT ENFORCED behind it."));
+            return Err(invalid(here, "a PRIMARY KEY cannot be enforced").with_hint("Add NOT ENFORCED after it."));
         }
         if !table.primary_key.is_empty() {
-            return Err(invalid(here, "a table has one PRIMARY KEY at most"));
+            return Err(invalid(here, "a table can have at most one PRIMARY KEY"));
         }
         table.primary_key = columns;
         Ok(())

@@ -96,7 +96,7 @@ fn map_of(key: DataType, value: Field) -> DataType {
 }
 
 fn too_deep(at: Location) -> Error {
-    invalid(at, format!("a type nests more than {NESTED_MAX} others"))
+    invalid(at, format!("a type is nested more than {NESTED_MAX} levels deep"))
         .with_hint("Keep inner parts as JSON in a STRING.")
 }
 
@@ -254,7 +254,7 @@ impl TypeParser<'_> {
             [] => Ok(default),
             // 2147483647 is how Flink spells a STRING.
             [n] if *n >= 1 => Ok((*n < i32::MAX as u32).then_some(*n)),
-            _ => Err(invalid(here, "a length is one number, at least 1")),
+            _ => Err(invalid(here, "a length must be a single number, at least 1")),
         }
     }
 
@@ -262,7 +262,7 @@ impl TypeParser<'_> {
         let precision = match self.numbers()?.as_slice() {
             [] => default,
             [precision @ 0..=9] => *precision as u8,
-            _ => return Err(invalid(here, "the precision of a time is a number from 0 to 9")),
+            _ => return Err(invalid(here, "the precision of a time must be a number from 0 to 9")),
         };
         self.digits = Some(precision);
         Ok(precision)
@@ -273,11 +273,11 @@ impl TypeParser<'_> {
             [] => (10, 0),
             [precision] => (*precision, 0),
             [precision, scale] => (*precision, *scale),
-            _ => return Err(invalid(here, "a DECIMAL has a precision and a scale")),
+            _ => return Err(invalid(here, "DECIMAL takes at most a precision and a scale")),
         };
         if !(1..=38).contains(&precision) || scale > precision {
-            return Err(invalid(here, format!("DECIMAL({precision}, {scale}) does not exist"))
-                .with_hint("The precision is 1 to 38, the scale 0 to the precision."));
+            return Err(invalid(here, format!("DECIMAL({precision}, {scale}) is not a valid type"))
+                .with_hint("The precision must be from 1 to 38, and the scale from 0 to the precision."));
         }
         Ok(DataType::Decimal128(precision as u8, scale as i8))
     }

@@ -49,7 +49,7 @@ pub(super) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
         let next = [behind.next(), behind.next()];
         if clause == Some(depth) {
             if is("SUBSET") && !matches!(next, [Some(TokenWithSpan { token: Token::Comma, .. }), _]) {
-                return Err(unsupported(token.span.start, "SUBSET", "Name the variables one by one."));
+                return Err(unsupported(token.span.start, "SUBSET", "Refer to the variables individually."));
             }
             if is("WITHIN") {
                 interval = Some(settled.len() + 1);

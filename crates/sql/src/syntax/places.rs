@@ -60,7 +60,7 @@ impl Places {
     /// The table that a name of one, two or three parts means, by the planner's name.
     pub(crate) fn table(&self, names: &[Ident], at: Location) -> Result<Ident> {
         let (database, table) = match names {
-            [] => return Err(invalid(at, "a table has a name")),
+            [] => return Err(invalid(at, "expected a table name")),
             [table] => (self.current.clone(), table),
             [database @ .., table] => (self.database(database, at)?.value, table),
         };
@@ -75,11 +75,12 @@ impl Places {
             [catalog, database] => (self.known_catalog(catalog)?, database),
             _ => {
                 let name = names.iter().map(Ident::to_string).collect::<Vec<_>>().join(".");
-                return Err(invalid(at, format!("{name} names no database")).with_hint("Write catalog.database.table."));
+                return Err(invalid(at, format!("{name} is not a valid database name"))
+                    .with_hint("Write catalog.database.table."));
             }
         };
         if database.value.contains('.') {
-            return Err(unsupported(database.span.start, "a dot in the name of a database", "Write _ in its place."));
+            return Err(unsupported(database.span.start, "a dot in the name of a database", "Use _ instead."));
         }
         let value = if catalog == CATALOG { database.value.clone() } else { format!("{catalog}.{}", database.value) };
         Ok(Ident { value, ..database.clone() })
@@ -100,7 +101,7 @@ impl Places {
             return Ok(&catalog.value);
         }
         Err(invalid(catalog.span.start, format!("catalog {} does not exist", catalog.value))
-            .with_hint("CREATE CATALOG name WITH ('type' = 'generic_in_memory') makes one."))
+            .with_hint("Create it with CREATE CATALOG name WITH ('type' = 'generic_in_memory')."))
     }
 
     pub(super) fn enter_catalog(&mut self, catalog: &Ident) -> Result<()> {
@@ -115,14 +116,14 @@ impl Places {
         let (name, at) = (&catalog.value, catalog.span.start);
         let is_own = |database: &String| apart(database).0 == name && !self.lent.contains(database);
         if self.databases.iter().any(is_own) {
-            let taken = invalid(at, format!("catalog {name} exists already")).with_hint("Write IF NOT EXISTS.");
+            let taken = invalid(at, format!("catalog {name} already exists")).with_hint("Write IF NOT EXISTS.");
             return if if_not_exists { Ok(()) } else { Err(taken) };
         }
         if self.databases.contains(name) || name.contains('.') || first.contains('.') {
             return Err(unsupported(
                 at,
                 "a catalog with the name of a database, or with dots in names,",
-                "Call it otherwise.",
+                "Choose a different name.",
             ));
         }
         let first = format!("{name}.{first}");
@@ -139,7 +140,11 @@ impl Places {
             return Err(invalid(at, format!("catalog {name} is in use")).with_hint("USE another one first."));
         }
         if name == CATALOG {
-            return Err(unsupported(at, format!("dropping {CATALOG}"), "Leave it there."));
+            return Err(unsupported(
+                at,
+                format!("dropping {CATALOG}"),
+                "The built-in catalog and database always exist.",
+            ));
         }
         let found = self.known_catalog(catalog);
         self.databases.retain(|database| apart(database).0 != name);
@@ -178,12 +183,12 @@ impl Places {
             return Err(unsupported(
                 database.span.start,
                 "a database with the name of a catalog",
-                "Call it otherwise.",
+                "Choose a different name.",
             ));
         }
         let is_lent = self.lent.remove(name);
         if !self.databases.insert(name.clone()) && !if_not_exists && !is_lent {
-            return Err(invalid(database.span.start, format!("database {name} exists already"))
+            return Err(invalid(database.span.start, format!("database {name} already exists"))
                 .with_hint("Write IF NOT EXISTS."));
         }
         Ok(())
@@ -196,7 +201,11 @@ impl Places {
             return Err(invalid(at, format!("database {name} is in use")).with_hint("USE another one first."));
         }
         if *name == DATABASE {
-            return Err(unsupported(at, format!("dropping {DATABASE}"), "Leave it there."));
+            return Err(unsupported(
+                at,
+                format!("dropping {DATABASE}"),
+                "The built-in catalog and database always exist.",
+            ));
         }
         if !if_exists {
             self.known(name, at)?;

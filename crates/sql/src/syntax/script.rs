@@ -63,7 +63,7 @@ pub(crate) fn parse(script: &str, places: Places) -> Result<Vec<Statement>> {
             match &mut kind {
                 StatementKind::Insert(insert) => insert.statement_set = in_set,
                 _ if in_set.is_some() => {
-                    return Err(invalid(location, "a statement set takes INSERT INTO statements only"));
+                    return Err(invalid(location, "a statement set can contain only INSERT INTO statements"));
                 }
                 _ => {}
             }
@@ -196,7 +196,7 @@ impl Reader<'_> {
         Err(unsupported(
             location,
             format!("CREATE {what}"),
-            "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and CREATE DATABASE are.",
+            "CREATE TABLE, CREATE VIEW, CREATE FUNCTION and CREATE DATABASE are supported.",
         ))
     }
 
@@ -231,7 +231,7 @@ impl Reader<'_> {
             return Ok(StatementKind::CreateView(CreateView { altered: true, ..view }));
         }
         let what = self.parser.peek_token_ref().token.to_string().to_uppercase();
-        Err(unsupported(location, format!("ALTER {what}"), "ALTER TABLE, ALTER VIEW and ALTER DATABASE are."))
+        Err(unsupported(location, format!("ALTER {what}"), "ALTER TABLE, ALTER VIEW and ALTER DATABASE are supported."))
     }
 
     fn drop(&mut self) -> Result<StatementKind> {
@@ -337,9 +337,8 @@ impl Reader<'_> {
             return Ok(StatementKind::Explain(vec![self.insert()?]));
         }
         if self.at_statement_end() {
-            return Err(
-                invalid(location, "EXPLAIN of nothing").with_hint("Write EXPLAIN INSERT INTO … or EXPLAIN SELECT …")
-            );
+            return Err(invalid(location, "EXPLAIN requires a statement")
+                .with_hint("Write EXPLAIN INSERT INTO … or EXPLAIN SELECT …"));
         }
         Ok(StatementKind::ExplainQuery(self.query()?))
     }

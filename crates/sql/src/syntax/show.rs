@@ -9,7 +9,7 @@ use super::statement::{NamePattern, Show, Shown, StatementKind};
 use crate::error::unsupported;
 
 const KNOWN: &str =
-    "SHOW TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES and FUNCTIONS are.";
+    "SHOW supports TABLES, VIEWS, COLUMNS, CREATE TABLE, CREATE VIEW, DATABASES, CATALOGS, MODULES and FUNCTIONS.";
 
 impl Reader<'_> {
     /// Behind `SHOW`.

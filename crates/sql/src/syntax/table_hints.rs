@@ -13,8 +13,8 @@ use super::reader::{is_word, string_literal};
 use super::statement::{Statement, TableHint, TableOption};
 use crate::error::unsupported;
 
-const PLACES: &str = "OPTIONS('key' = 'value') stands behind the name of a table and before its alias, \
-    STATE_UID('name') and STATE_TTL('t' = '1 h') behind SELECT.";
+const PLACES: &str = "OPTIONS('key' = 'value') belongs after a table name and before its alias; STATE_UID('name') and \
+     STATE_TTL('t' = '1 h') belong after SELECT.";
 
 /// The hints of a script, but for those behind SELECT, which sqlparser reads.
 pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {

@@ -68,7 +68,8 @@ pub(crate) fn resolved(table: &CreateTable, known: &BTreeMap<String, CreateTable
     let mut table = table.clone();
     let Some(like) = table.like.take() else { return Ok(table) };
     let Some(other) = known.get(&like.table.value) else {
-        let error = invalid(like.table.span.start, format!("there is no table {} to be like", like.table.value));
+        let error =
+            invalid(like.table.span.start, format!("table {} in the LIKE clause does not exist", like.table.value));
         return Err(match nearest(&like.table.value, known.keys().map(String::as_str)) {
             Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
             None => error.with_hint("Declare it first, with CREATE TABLE and its columns."),
@@ -81,8 +82,8 @@ pub(crate) fn resolved(table: &CreateTable, known: &BTreeMap<String, CreateTable
 fn merge(table: &mut CreateTable, other: &CreateTable, like: &Like) -> Result<()> {
     let at = like.table.span.start;
     let twice = |what: String, part: usize, at: Location| {
-        invalid(at, format!("{what} is declared in table {} already", other.name.value))
-            .with_hint(format!("Write LIKE {} (EXCLUDING {}), or leave it out.", other.name.value, PARTS[part]))
+        invalid(at, format!("{what} is already declared in table {}", other.name.value))
+            .with_hint(format!("Write LIKE {} (EXCLUDING {}), or remove it.", other.name.value, PARTS[part]))
     };
     let mut columns = Vec::with_capacity(other.columns.len() + table.columns.len());
     for column in &other.columns {
@@ -98,11 +99,7 @@ fn merge(table: &mut CreateTable, other: &CreateTable, like: &Like) -> Result<()
             (part, Some(own)) => {
                 let what = format!("column {}", own.name.value);
                 let error = twice(what, part.map_or(GENERATED, |(part, _)| part), own.name.span.start);
-                return Err(if part.is_none() {
-                    error.with_hint("Leave it out, or give it another name.")
-                } else {
-                    error
-                });
+                return Err(if part.is_none() { error.with_hint("Remove or rename it.") } else { error });
             }
         }
     }

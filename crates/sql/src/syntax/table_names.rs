@@ -46,7 +46,7 @@ impl Reader<'_> {
         let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.as_str());
         if given("type") != Some("generic_in_memory") {
             let hint = "Declare the tables with CREATE TABLE.";
-            return Err(unsupported(catalog.span.start, "a catalog of another 'type' than 'generic_in_memory'", hint));
+            return Err(unsupported(catalog.span.start, "a catalog 'type' other than 'generic_in_memory'", hint));
         }
         if let Some((other, _)) =
             options.iter().find(|(option, _)| !["type", FIRST_DATABASE].contains(&option.key.as_str()))

@@ -102,7 +102,7 @@ impl Catalog {
         if let Some(Broken { kind, error }) = self.broken.get(&name.value).filter(|_| found.is_none()) {
             return Err(invalid(name.span.start, format!("{kind} {} cannot be read any more", name.value))
                 .with_detail(error.message.clone())
-                .with_hint("Declare what it needs, or DROP it."));
+                .with_hint("Declare the objects that it depends on, or DROP it."));
         }
         if let Some(error) = self.templates.get(&name.value).filter(|_| found.is_none()) {
             return Err(error.clone());

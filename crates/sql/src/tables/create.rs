@@ -65,7 +65,10 @@ fn with_connector(definition: &CreateTable, connector: ConnectorSpec, at: Locati
     for name in &definition.primary_key {
         let index = position(&table, &name.value, name.span.start)?;
         if table.origins[index] != Origin::Physical {
-            return Err(invalid(name.span.start, format!("column {} of the PRIMARY KEY is not stored", name.value)));
+            return Err(invalid(
+                name.span.start,
+                format!("column {} of the PRIMARY KEY is not a physical column", name.value),
+            ));
         }
         table.columns[index].nullable = false;
         table.primary_key.push(index);
@@ -112,7 +115,7 @@ pub(crate) fn with_options(table: &Table, given: &[(TableOption, String)], at: L
     let own = own.map(|(key, value)| (option(key), value.clone()));
     let options: Vec<_> = std::iter::once((option("connector"), kind.to_string())).chain(own).collect();
     if given.iter().any(|(option, _)| option.key == "connector") {
-        return Err(invalid(at, format!("a hint does not change the connector of table {}", table.name))
+        return Err(invalid(at, format!("a hint cannot change the connector of table {}", table.name))
             .with_hint("Declare another table: CREATE TABLE … WITH (…) LIKE …."));
     }
     let connector = connector(&[options.as_slice(), given].concat(), at)?;
@@ -132,12 +135,12 @@ fn check_upserts(table: &Table, at: Location) -> Result<()> {
     if table.primary_key.is_empty() || table.connector.options.contains_key("key.fields") {
         let what =
             format!("table {} with 'changelog.mode' = 'upsert' needs a PRIMARY KEY, and no 'key.fields'", table.name);
-        return Err(invalid(at, what).with_hint("Declare PRIMARY KEY (…) NOT ENFORCED: it is the records' key."));
+        return Err(invalid(at, what).with_hint("Declare PRIMARY KEY (…) NOT ENFORCED: it defines the record key."));
     }
     let formats = table.kind().descriptor().upsert_formats;
     if !formats.contains(&table.connector.text("format").unwrap_or("json")) {
         let formats = formats.join("' or '");
-        return Err(invalid(at, format!("'changelog.mode' = 'upsert' goes with 'format' = '{formats}' only")));
+        return Err(invalid(at, format!("'changelog.mode' = 'upsert' requires 'format' = '{formats}'")));
     }
     Ok(())
 }
@@ -159,14 +162,19 @@ fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> 
         if table.origins[index] != Origin::Physical {
             return Err(invalid(
                 at,
-                format!("column {} of PARTITIONED BY is not stored, or is named twice", column.name),
+                format!("column {} of PARTITIONED BY is not a physical column, or is listed twice", column.name),
             ));
         }
         if !matches!(column.data_type, DataType::Utf8 | DataType::Boolean | DataType::Date32)
             && !column.data_type.is_integer()
         {
-            return Err(invalid(at, format!("a {} names no partition", types::name(&column.data_type))).with_hint(
-                "Use a STRING, an integer, a BOOLEAN or a DATE: DATE_FORMAT(ts, 'HH:mm') makes one of a time.",
+            return Err(invalid(
+                at,
+                format!("cannot partition by a column of type {}", types::name(&column.data_type)),
+            )
+            .with_hint(
+                "Use a STRING, an integer, a BOOLEAN or a DATE: DATE_FORMAT(ts, 'HH:mm') converts a timestamp \
+                 to a STRING.",
             ));
         }
         let text = Column::plain(&name.value, DataType::Utf8, column.nullable);
@@ -174,7 +182,7 @@ fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> 
         table.origins[index] = Origin::Metadata { key, native: text, is_virtual: false };
     }
     if !table.origins.contains(&Origin::Physical) {
-        return Err(invalid(first.span.start, "all columns name partitions: nothing is left for the files"));
+        return Err(invalid(first.span.start, "all columns are partition columns: none is left to store in the files"));
     }
     Ok(())
 }
@@ -263,9 +271,9 @@ fn set_watermark(
     if !matches!(data_type, DataType::Timestamp(..)) {
         return Err(invalid(
             at,
-            format!("a watermark follows a TIMESTAMP, but {} is {}", name.value, types::name(&data_type)),
+            format!("a watermark requires a TIMESTAMP column, but {} is {}", name.value, types::name(&data_type)),
         )
-        .with_hint("Compute one: ts AS TO_TIMESTAMP(text)."));
+        .with_hint("Add a computed column: ts AS TO_TIMESTAMP(text)."));
     }
     let relations = [Relation::new(Some(table.name.clone()), 0..table.columns.len())];
     let scope = Scope { columns: &table.columns, relations: &relations };

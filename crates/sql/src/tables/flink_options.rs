@@ -73,8 +73,8 @@ pub(crate) fn common_idle_timeout_ms<'t>(tables: impl Iterator<Item = &'t Arc<Ta
         None => Ok(timeout_ms(first)),
         Some(other) => Err(unsupported(
             other.location,
-            format!("another '{IDLE_TIMEOUT}' for table {} than for {}", other.name, first.name),
-            "Give both the same, or SET 'table.exec.source.idle-timeout' for all.",
+            format!("using different values of '{IDLE_TIMEOUT}' for tables {} and {}", other.name, first.name),
+            "Use the same value for both, or SET 'table.exec.source.idle-timeout' for all tables.",
         )),
     }
 }

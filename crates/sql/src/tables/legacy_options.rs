@@ -98,7 +98,7 @@ fn rejected(old: &TableOption, options: &[(TableOption, String)]) -> Error {
         let key = current_key(&option.key, options)?;
         Some(format!("{} = {}", quoted(&key), quoted(secrets::shown(&key, value))))
     });
-    invalid(old.location, format!("option '{}' is in the style of Flink before 1.11", old.key))
+    invalid(old.location, format!("option '{}' uses the legacy syntax of Flink before 1.11", old.key))
         .with_hint(format!("Write WITH ({}).", current.collect::<Vec<_>>().join(", ")))
 }
 

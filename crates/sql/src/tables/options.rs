@@ -58,16 +58,16 @@ pub(super) fn connector(options: &[(TableOption, String)], end: Location) -> Res
             let keys = || descriptor.options().map(|spec| spec.key);
             return Err(match nearest(&option.key, keys()) {
                 Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
-                None if keys().next().is_none() => error.with_hint("It has none."),
+                None if keys().next().is_none() => error.with_hint("It has no options."),
                 None => error.with_hint(format!("Its options are {}.", keys().collect::<Vec<_>>().join(", "))),
             });
         };
         if let Some((says, format)) = descriptor.written_otherwise(&option.key, given) {
             return Err(invalid(
                 option.location,
-                format!("option '{}' does not go with '{says}' = '{format}'", option.key),
+                format!("option '{}' cannot be used with '{says}' = '{format}'", option.key),
             )
-            .with_hint("Leave it out, or declare the table with another format."));
+            .with_hint("Remove it, or declare the table with another format."));
         }
         spec.check(&option.key, value).map_err(|error| placed(option.value_location, error))?;
         if values.insert(option.key.clone(), value.clone()).is_some() {

@@ -52,7 +52,7 @@ fn uids(script: &str, joins: Joins) -> BTreeSet<String> {
 }
 
 fn pairs(script: &str) -> Vec<String> {
-    planned(script, Joins::Anew).warnings.into_iter().filter(|said| said.contains("pairs")).collect()
+    planned(script, Joins::Anew).warnings.into_iter().filter(|said| said.contains("cross join")).collect()
 }
 
 const APART: &str = "SELECT x.s, y.s AS t FROM x, y, z WHERE x.a = z.a AND y.b = z.b";
@@ -121,7 +121,7 @@ fn an_equality_that_follows_from_others_is_a_key() {
 
 #[test]
 fn all_pairs_are_remarked_on_where_the_query_asks_for_them() {
-    let said = "no equality or range ties the rows of x to those of y: one subtask looks at all their pairs";
+    let said = "no equality or range condition joins x with y: this is a cross join with parallelism 1";
     assert_eq!(pairs("SELECT x.a FROM x, y"), [said]);
     assert_eq!(pairs("SELECT x.a FROM x, y WHERE x.a = y.a OR x.b = y.b"), [said]);
     for query in [

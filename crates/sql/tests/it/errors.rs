@@ -52,7 +52,7 @@ SELEC a FROM t;
     INVALID_SQL: line 3, column 24: expected: SELECT, VALUES, or a subquery in the query body, found: ;
 USE CATALOG c;
     INVALID_SQL: line 3, column 13: catalog c does not exist
-    hint: CREATE CATALOG name WITH ('type' = 'generic_in_memory') makes one.
+    hint: Create it with CREATE CATALOG name WITH ('type' = 'generic_in_memory').
 EXECUTE STATEMENT SET BEGIN
 INSERT INTO out SELECT a, b FROM t;
     INVALID_SQL: line 3, column 1: the statement set has no END
@@ -63,7 +63,7 @@ INSERT INTO out SELECT a, b FROM t WHERE;
     INVALID_SQL: line 3, column 41: expected: an expression, found: ;
 INSERT INTO out SELECT a, "b" FROM t;
     INVALID_SQL: line 3, column 27: "b" is quoted with double quotes
-    hint: Quote texts with '…' and identifiers with `…`.
+    hint: Quote strings with '…' and identifiers with `…`.
 "##);
 }
 
@@ -104,7 +104,7 @@ INSERT INTO missing SELECT a, b FROM t;
     INVALID_SQL: line 3, column 13: table missing does not exist
     hint: Declare it first, with CREATE TABLE or CREATE VIEW.
 INSERT INTO out (a, c) SELECT a, b FROM t;
-    INVALID_SQL: line 3, column 21: column c is no column that can be written
+    INVALID_SQL: line 3, column 21: column c is not a writable column
     hint: Did you mean a? Names are case-sensitive.
 INSERT INTO out SELECT r.y, b FROM t;
     INVALID_SQL: line 3, column 26: field y does not exist in ROW<x INT>
@@ -150,13 +150,13 @@ INSERT INTO out SELECT a, b FROM t WHERE a > TRUE;
     hint: CAST one side to the other's type.
 INSERT INTO out SELECT a + b, b FROM t;
     INVALID_SQL: line 3, column 24: INT + STRING does not exist
-    hint: CAST the STRING to a number, or join texts with ||.
+    hint: CAST the STRING to a number, or concatenate strings with ||.
 INSERT INTO out SELECT a, b FROM t UNION ALL SELECT b, b FROM t;
-    INVALID_SQL: line 3, column 46: UNION ALL of column a INT and column b STRING
-    hint: CAST them to one type.
+    INVALID_SQL: line 3, column 46: UNION ALL cannot combine column a INT and column b STRING
+    hint: CAST them to a common type.
 INSERT INTO out SELECT a, b FROM t UNION ALL SELECT a FROM t;
-    INVALID_SQL: line 3, column 46: UNION ALL of 2 columns and 1 columns
-    hint: Select as many columns on both sides.
+    INVALID_SQL: line 3, column 46: UNION ALL cannot combine 2 columns and 1 columns
+    hint: Select the same number of columns on both sides.
 INSERT INTO out SELECT CAST(r AS INT), b FROM t;
     INVALID_SQL: line 3, column 29: ROW<x INT> cannot be cast to INT
 INSERT INTO out SELECT r, b FROM t;
@@ -170,8 +170,8 @@ INSERT INTO out SELECT a, ROUND() FROM t;
     INVALID_SQL: line 3, column 27: ROUND does not take ()
     hint: It takes (a number [, INT]).
 INSERT INTO out SELECT a, CASE WHEN a = 1 THEN 'x' ELSE 2 END FROM t;
-    INVALID_SQL: line 3, column 27: CASE has values of types that do not go together: (STRING, INT)
-    hint: CAST them to one type.
+    INVALID_SQL: line 3, column 27: CASE has values of incompatible types: (STRING, INT)
+    hint: CAST them to a common type.
 "##);
 }
 
@@ -181,7 +181,7 @@ fn later_releases() {
         r#"INSERT INTO out SELECT a, b FROM t GROUP BY ROLLUP(a);"#,
     ]), @r##"
 INSERT INTO out SELECT a, b FROM t GROUP BY ROLLUP(a);
-    INVALID_SQL: line 3, column 27: column b is not grouped by
+    INVALID_SQL: line 3, column 27: column b must appear in GROUP BY
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 "##);
 }
@@ -228,14 +228,14 @@ INSERT INTO stream SELECT DISTINCT CAST(n AS INT) FROM totals;
     hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole.
 CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO out SELECT a, 'x' FROM TABLE(TUMBLE(TABLE totals, DESCRIPTOR(ts), INTERVAL '1' SECOND));
-    INVALID_SQL: line 4, column 74: column ts is no time attribute (It is TIMESTAMP(3), but no watermark follows it.)
-    hint: Declare WATERMARK FOR it on the table, and pass it on as it is; or use a column AS PROCTIME().
+    INVALID_SQL: line 4, column 74: column ts is not a time attribute (It is TIMESTAMP(3), but has no watermark.)
+    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
 CREATE TABLE u (a INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts) WITH ('connector' = 'stream-store', 'stream' = 's/t', 'format' = 'debezium-json');
 INSERT INTO out SELECT a, 'x' FROM TABLE(SESSION(TABLE u PARTITION BY a, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY a, window_start, window_end;
-    UNSUPPORTED: line 3, column 14: such a window over table u, whose rows are updated and deleted, is not supported
-    hint: TUMBLE, HOP and CUMULATE over event time take changes.
+    UNSUPPORTED: line 3, column 14: this kind of window over table u, whose rows are updated and deleted, is not supported
+    hint: TUMBLE, HOP and CUMULATE over event time accept updating input.
 INSERT INTO out SELECT a, b FROM t GROUP BY a;
-    INVALID_SQL: line 3, column 27: column b is not grouped by
+    INVALID_SQL: line 3, column 27: column b must appear in GROUP BY
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 INSERT INTO out SELECT a, MAX(r) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 27: MAX does not take ROW<x INT>
@@ -262,10 +262,10 @@ fn windows() {
     ]), @r##"
 INSERT INTO out SELECT a, b FROM t WHERE COUNT(*) > 1;
     INVALID_SQL: line 3, column 42: the aggregate COUNT cannot be used here
-    hint: Aggregates stand in SELECT and HAVING, and not within each other.
+    hint: Aggregates are allowed in SELECT and HAVING, and cannot be nested.
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(a), INTERVAL '1' SECOND));
-    INVALID_SQL: line 3, column 67: column a is no time attribute (It is INT, but no watermark follows it.)
-    hint: Declare WATERMARK FOR it on the table, and pass it on as it is; or use a column AS PROCTIME().
+    INVALID_SQL: line 3, column 67: column a is not a time attribute (It is INT, but has no watermark.)
+    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts)));
     INVALID_SQL: line 3, column 40: TUMBLE has no size
     hint: Write TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '10' SECOND) or HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '5' SECOND, INTERVAL '10' SECOND): slide, then size.
@@ -276,14 +276,14 @@ INSERT INTO out SELECT a, b FROM TABLE(HOP(TABLE t, DESCRIPTOR(ts), INTERVAL '10
     INVALID_SQL: line 3, column 40: the slide of 10000 ms is longer than the size of 3000 ms
     hint: The order is slide, then size.
 INSERT INTO out SELECT a, b FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;
-    INVALID_SQL: line 3, column 27: column b is not grouped by
+    INVALID_SQL: line 3, column 27: column b must appear in GROUP BY
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 INSERT INTO out SELECT a, b FROM EXPLODE(a);
     UNSUPPORTED: line 3, column 34: the table function EXPLODE is not supported
-    hint: TUMBLE, HOP, CUMULATE and SESSION are.
+    hint: Use TUMBLE, HOP, CUMULATE or SESSION.
 INSERT INTO out SELECT a, MAX(MAX(b)) FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' SECOND)) GROUP BY window_start, window_end, a;
     INVALID_SQL: line 3, column 31: the aggregate MAX cannot be used here
-    hint: Aggregates stand in SELECT and HAVING, and not within each other.
+    hint: Aggregates are allowed in SELECT and HAVING, and cannot be nested.
 "##);
 }
 
@@ -341,39 +341,39 @@ CREATE TABLE u (a INTEGR) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 19: INTEGR is not a type
     hint: Types are BOOLEAN, TINYINT, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p, s), STRING, VARCHAR(n), CHAR(n), BYTES, VARBINARY(n), DATE, TIME(p), TIMESTAMP(p), TIMESTAMP_LTZ(p), ROW<…>, ARRAY<…>, MAP<…>.
 CREATE TABLE u (a DECIMAL(40, 2)) WITH ('connector' = 'print');
-    INVALID_SQL: line 3, column 19: DECIMAL(40, 2) does not exist
-    hint: The precision is 1 to 38, the scale 0 to the precision.
+    INVALID_SQL: line 3, column 19: DECIMAL(40, 2) is not a valid type
+    hint: The precision must be from 1 to 38, and the scale from 0 to the precision.
 CREATE TABLE u (a ROW<x INT, y) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 31: expected a type, found )
 CREATE TABLE u (a INT, WATERMARK FOR a AS a) WITH ('connector' = 'print');
-    INVALID_SQL: line 3, column 38: a watermark follows a TIMESTAMP, but a is INT
-    hint: Compute one: ts AS TO_TIMESTAMP(text).
+    INVALID_SQL: line 3, column 38: a watermark requires a TIMESTAMP column, but a is INT
+    hint: Add a computed column: ts AS TO_TIMESTAMP(text).
 CREATE TABLE u (a INT, b AS c + 1) WITH ('connector' = 'print');
     INVALID_SQL: line 3, column 29: column c does not exist
     hint: Did you mean a? Names are case-sensitive.
 CREATE TABLE u (a INT PRIMARY KEY) WITH ('connector' = 'print');
-    INVALID_SQL: line 3, column 23: a PRIMARY KEY is not enforced
-    hint: Add NOT ENFORCED behind it.
+    INVALID_SQL: line 3, column 23: a PRIMARY KEY cannot be enforced
+    hint: Add NOT ENFORCED after it.
 CREATE TABLE u (a INT METADATA FROM 'nothing') WITH ('connector' = 'stream-store', 'stream' = 'a/b');
     INVALID_SQL: line 3, column 17: connector 'stream-store' has no metadata 'nothing'
     hint: It has partition, offset, timestamp, key.
 CREATE TABLE t (a INT) WITH ('connector' = 'print');
-    INVALID_SQL: line 3, column 14: table t exists already
+    INVALID_SQL: line 3, column 14: table t already exists
     hint: DROP it first, or write IF NOT EXISTS.
 CREATE TABLE u (a INT) PARTITIONED BY (b) WITH ('connector' = 'stream-store', 'stream' = 'a/b');
     INVALID_SQL: line 3, column 40: column b does not exist
     hint: Did you mean a? Names are case-sensitive.
 CREATE TABLE u (a INT, b DOUBLE) PARTITIONED BY (b) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');
-    INVALID_SQL: line 3, column 50: a DOUBLE names no partition
-    hint: Use a STRING, an integer, a BOOLEAN or a DATE: DATE_FORMAT(ts, 'HH:mm') makes one of a time.
+    INVALID_SQL: line 3, column 50: cannot partition by a column of type DOUBLE
+    hint: Use a STRING, an integer, a BOOLEAN or a DATE: DATE_FORMAT(ts, 'HH:mm') converts a timestamp to a STRING.
 CREATE TABLE u (a INT) PARTITIONED BY (a) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json');
-    INVALID_SQL: line 3, column 40: all columns name partitions: nothing is left for the files
+    INVALID_SQL: line 3, column 40: all columns are partition columns: none is left to store in the files
 CREATE TABLE u (a INT) WITH ('connector' = 'stream-store', 'stream' = 's/t', 'changelog.mode' = 'upsert');
     INVALID_SQL: line 3, column 29: table u with 'changelog.mode' = 'upsert' needs a PRIMARY KEY, and no 'key.fields'
-    hint: Declare PRIMARY KEY (…) NOT ENFORCED: it is the records' key.
+    hint: Declare PRIMARY KEY (…) NOT ENFORCED: it defines the record key.
 CREATE VIEW v AS SELECT a, a FROM t;
-    INVALID_SQL: line 3, column 13: view v has two columns a
-    hint: Name them apart with AS.
+    INVALID_SQL: line 3, column 13: view v has two columns named a
+    hint: Give them distinct aliases with AS.
 "##);
 }
 
@@ -389,7 +389,7 @@ SET 'parallelism.defualt' = '2';
     hint: Did you mean 'parallelism.default'?
 SET 'parallelism.default' = '0';
     INVALID_ARGUMENT: line 3, column 1: option 'parallelism.default' does not take the value '0'
-    hint: It takes a number from 1.
+    hint: It takes a positive integer.
 SET 'table.local-time-zone' = 'Mars';
     INVALID_ARGUMENT: line 3, column 1: option 'table.local-time-zone' does not take the value 'Mars'
     hint: It takes an IANA name such as 'Europe/Berlin'.
@@ -432,8 +432,8 @@ INVALID_SQL: line 3, column 20015: the statement has more than 20000 tokens
     hint: Split it with views.
 INVALID_SQL: line 3, column 73: the statement is nested too deeply
     hint: Split it with a view.
-INVALID_SQL: line 17, column 27: column a grows to more than 10000 terms
-    hint: Views are written out where they are read: use a column less often in the next view.
+INVALID_SQL: line 17, column 27: column a expands to more than 10000 terms
+    hint: Views are inlined where they are used: reference each column fewer times in the next view.
 "##);
 }
 
@@ -451,8 +451,8 @@ fn late_rows_need_a_table_with_columns_of_the_rows() {
     insta::assert_snapshot!(["missing", "late"].map(|late| message(source(late))).join("\n"), @r##"
 INVALID_SQL: line 3, column 14: late-rows.table missing of table s does not exist
     hint: Declare it with CREATE TABLE, with the columns to keep.
-INVALID_SQL: line 3, column 175: column other of the late-rows.table late is no column of the rows in the window
-    hint: Late rows have the columns of the table or query that the window function names; leave the column out, or select it there.
+INVALID_SQL: line 3, column 175: column other of the late-rows.table late does not exist in the window's input
+    hint: Late rows have the columns of the window function's input table or query; remove the column, or select it there.
 "##);
 }
 
@@ -464,7 +464,7 @@ fn late_rows_are_not_written_by_a_name_that_two_of_their_columns_have() {
         INSERT INTO out SELECT 1, 'x' FROM TABLE(TUMBLE((SELECT k, k + 1 AS k, ts FROM s), DESCRIPTOR(ts), \
         INTERVAL '1' SECOND)) GROUP BY window_start, window_end;",
     ]);
-    let message = "column k of the late-rows.table late may be either of two in the window";
+    let message = "column k of the late-rows.table late is ambiguous in the window's input";
     assert!(refused.contains(message), "{refused}");
 }
 
@@ -477,6 +477,6 @@ INSERT INTO s SELECT a, 1 FROM t;"#,
 CREATE TABLE s (a INT, o BIGINT METADATA FROM 'offset') WITH ('connector' = 'stream-store', 'stream' = 'a/b');
 INSERT INTO s SELECT a, 1 FROM t;
     INVALID_SQL: line 4, column 13: metadata column o of table s cannot be written
-    hint: Declare it METADATA … VIRTUAL: then it is only read.
+    hint: Declare it METADATA … VIRTUAL to make it read-only.
 "##);
 }

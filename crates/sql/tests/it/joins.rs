@@ -174,7 +174,7 @@ fn event_time_bounds_a_join_and_goes_on_behind_it() {
     assert_eq!(joins(&counted(query)).len(), 1);
     let regular = counted("SELECT a.k, a.ts FROM a, b WHERE a.k = b.k AND b.ts > a.ts");
     let error = plan(&format!("{TABLES} EXPLAIN {regular};"), &PlanContext::default()).unwrap_err();
-    assert!(error.message.ends_with("column ts is no time attribute"), "{error}");
+    assert!(error.message.ends_with("column ts is not a time attribute"), "{error}");
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn rows_that_change_are_kept_whatever_event_time_says() {
         "EXPLAIN SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE ({joined}), DESCRIPTOR(ts), INTERVAL '1' MINUTE)) \
         GROUP BY window_start, window_end"
     ));
-    let end = "a window over table changing, whose rows are updated and deleted, is not supported";
+    let end = "this kind of window over table changing, whose rows are updated and deleted, is not supported";
     assert!(message.ends_with(end), "{message}");
 }
 
@@ -301,7 +301,7 @@ fn a_time_that_joined_rows_have_behind_the_watermark_is_no_event_time() {
         };
         counted("closes").unwrap();
         let error = counted("early").unwrap_err();
-        assert!(error.message.ends_with("column early is no time attribute"), "{error}");
+        assert!(error.message.ends_with("column early is not a time attribute"), "{error}");
     }
 }
 
@@ -355,16 +355,22 @@ fn refusal(query: &str) -> String {
 fn what_joins_cannot_do_is_refused_with_its_place() {
     let line = TABLES.lines().count() + 1;
     let expected = [
-        ("EXPLAIN SELECT x FROM a JOIN b ON a.k = b.k", "column 16: column x is ambiguous: a and b have one"),
-        ("EXPLAIN SELECT k FROM (SELECT a.k, b.k FROM a, b)", "column 16: column k is ambiguous: there are two"),
-        ("EXPLAIN SELECT v.k FROM (SELECT a.k, b.k FROM a, b) AS v", "column 16: column k is ambiguous: there are two"),
+        ("EXPLAIN SELECT x FROM a JOIN b ON a.k = b.k", "column 16: column x is ambiguous: it exists in both a and b"),
+        (
+            "EXPLAIN SELECT k FROM (SELECT a.k, b.k FROM a, b)",
+            "column 16: column k is ambiguous: two columns have this name",
+        ),
+        (
+            "EXPLAIN SELECT v.k FROM (SELECT a.k, b.k FROM a, b) AS v",
+            "column 16: column k is ambiguous: two columns have this name",
+        ),
         (
             "EXPLAIN SELECT a.x FROM a JOIN a ON a.k = a.x",
             "column 37: a is ambiguous: FROM has two relations of this name",
         ),
         (
             "EXPLAIN SELECT k FROM a WHERE x IN (SELECT x FROM a AS c JOIN b ON c.k = b.k)",
-            "column 44: column x is ambiguous: c and b have one",
+            "column 44: column x is ambiguous: it exists in both c and b",
         ),
         ("EXPLAIN SELECT a.x FROM a JOIN b", "column 32: JOIN without ON"),
         ("EXPLAIN SELECT a.x FROM a JOIN b ON a.k = TRUE", "column 37: BIGINT and BOOLEAN cannot be compared"),
@@ -447,7 +453,7 @@ fn has_event_time(views: &str, view: &str, time: &str) -> bool {
     match plan(&format!("{TABLES}{views}{query}"), &PlanContext::default()) {
         Ok(_) => true,
         Err(error) => {
-            assert!(error.message.ends_with(&format!("column {time} is no time attribute")), "{error}");
+            assert!(error.message.ends_with(&format!("column {time} is not a time attribute")), "{error}");
             false
         }
     }

@@ -344,42 +344,42 @@ INSERT INTO files SELECT a, ROW_NUMBER(c) OVER (ORDER BY c) FROM t;
     hint: Write ROW_NUMBER() OVER (…).
 INSERT INTO files SELECT a, c FROM t WHERE ROW_NUMBER() OVER (ORDER BY c) = 1;
     INVALID_SQL: line 3, column 44: ROW_NUMBER with OVER cannot be used here
-    hint: Calls with OVER stand in SELECT. Filter by their results in a query around it.
+    hint: Calls with OVER are allowed in SELECT. Filter on their results in an outer query.
 INSERT INTO files SELECT a, SUM(c) OVER w FROM t;
     INVALID_SQL: line 3, column 41: window w does not exist
     hint: Define it before it is used: SELECT … FROM t WINDOW w AS (PARTITION BY … ORDER BY …).
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN 1 FOLLOWING AND 1 PRECEDING) FROM t;
     INVALID_SQL: line 3, column 29: a frame that begins at 1 FOLLOWING cannot end at 1 PRECEDING
-    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED for a number.
+    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW; UNBOUNDED can replace an offset.
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts ROWS BETWEEN a PRECEDING AND CURRENT ROW) FROM t;
-    INVALID_SQL: line 3, column 67: a is no number of rows
-    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW, or UNBOUNDED for a number.
+    INVALID_SQL: line 3, column 67: a is not a valid row count
+    hint: Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT ROW; UNBOUNDED can replace an offset.
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY ts RANGE BETWEEN 5 PRECEDING AND CURRENT ROW) FROM t;
     INVALID_SQL: line 3, column 68: expected an INTERVAL, found 5
     hint: Write INTERVAL '10' SECOND.
 INSERT INTO files SELECT a, SUM(c) OVER (ORDER BY b RANGE BETWEEN 5 PRECEDING AND CURRENT ROW) FROM t;
-    UNSUPPORTED: line 3, column 67: RANGE with a distance over STRING is not supported
+    UNSUPPORTED: line 3, column 67: RANGE with an offset over STRING is not supported
     hint: Order by a timestamp or an integer, or write ROWS.
 INSERT INTO files SELECT a, UPPER(b) OVER (ORDER BY ts) FROM t;
     UNSUPPORTED: line 3, column 29: UPPER with OVER is not supported
-    hint: Aggregates take it, and the window functions of docs/sql/aggregation.md.
+    hint: OVER requires an aggregate or one of the window functions in docs/sql/aggregation.md.
 INSERT INTO files SELECT a, LAG(c) OVER (PARTITION BY a) FROM t;
-    INVALID_SQL: line 3, column 29: LAG needs an order
+    INVALID_SQL: line 3, column 29: LAG requires ORDER BY
     hint: Write LAG(x) OVER (PARTITION BY k ORDER BY ts), or LAG(x, 3, 0) OVER (…).
 INSERT INTO files SELECT a, LAG(c, -2) OVER (ORDER BY ts) FROM t;
-    INVALID_SQL: line 3, column 37: -2 is no number of rows
-    hint: Write it out.
+    INVALID_SQL: line 3, column 37: -2 is not a valid row count
+    hint: Use an integer literal.
 INSERT INTO files SELECT a, LAG(c) OVER (ORDER BY ts ROWS 2 PRECEDING) FROM t;
     UNSUPPORTED: line 3, column 29: LAG with DISTINCT, FILTER or a frame is not supported
-    hint: Leave it out.
+    hint: Remove it.
 INSERT INTO files SELECT a, COUNT(*) OVER (ORDER BY r) FROM t;
     UNSUPPORTED: line 3, column 53: ordering by ROW<x INT> is not supported
     hint: Order by its fields, or by a CAST of it.
 INSERT INTO files SELECT a, c FROM t ORDER BY 3 LIMIT 1;
-    INVALID_SQL: line 3, column 47: ORDER BY 3 of 2 columns
+    INVALID_SQL: line 3, column 47: ORDER BY position 3 is out of range for 2 columns
 INSERT INTO files SELECT a, c FROM t LIMIT a;
-    INVALID_SQL: line 3, column 44: a is no number of rows
-    hint: Write it out.
+    INVALID_SQL: line 3, column 44: a is not a valid row count
+    hint: Use an integer literal.
 INSERT INTO files SELECT a, c FROM t ORDER BY a LIMIT 5;
     INVALID_SQL: line 3, column 13: table sink files doesn't support consuming delete changes which is produced by node Rank(partitionBy=[])
     hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole.
@@ -388,9 +388,9 @@ INSERT INTO files SELECT a, SUM(c) OVER (PARTITION BY a ORDER BY c) FROM t;
     hint: Aggregate over a window, or write with 'format' = 'debezium-json', or to print or blackhole.
 INSERT INTO files SELECT /*+ STATE_TTL('x' = '1 h') */ a, COUNT(*) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 19: STATE_TTL names x, which this query does not read
-    hint: Name the table as FROM does, by its alias if it has one.
+    hint: Use the table's name from the FROM clause, or its alias if it has one.
 INSERT INTO files SELECT /*+ STATE_TTL('t' = 'long') */ a, COUNT(*) FROM t GROUP BY a;
-    INVALID_ARGUMENT: line 3, column 19: "long" is not a span of time
+    INVALID_ARGUMENT: line 3, column 19: "long" is not a valid duration
     hint: Write a number with its unit, for example 200ms, 10s, 5min, 2h or 7d.
 "##);
 }

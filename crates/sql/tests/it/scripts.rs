@@ -53,7 +53,7 @@ fn dml_sync_does_not_wait_for_an_endless_insert_and_says_so() {
 fn a_table_that_no_job_can_use_is_rejected_only_when_one_does() {
     for (options, code, says) in [
         ("'connector' = 'jdbc', 'url' = 'x'".to_owned(), Code::InvalidSql, "there is no connector 'jdbc'"),
-        (format!("{KAFKA}, 'value.format' = 'orc'"), Code::InvalidArgument, "there is no format 'orc'"),
+        (format!("{KAFKA}, 'value.format' = 'orc'"), Code::InvalidArgument, "unknown format 'orc'"),
         (
             "'connector' = 'filesystem', 'path' = 's3://b/x', 'format' = 'json'".to_owned(),
             Code::Unsupported,
@@ -178,8 +178,8 @@ fn retractions_that_may_miss_their_rows_are_warned_of() {
             "SELECT b, COUNT(DISTINCT u) FROM (SELECT b, UUID() AS u FROM c) GROUP BY b",
             "is aggregated by GroupAggregate",
         ),
-        ("SELECT a FROM c WHERE RAND() < 0.5", "a filter reads the clock or another value"),
-        ("SELECT b, a + RAND() AS r FROM c ORDER BY b LIMIT 3", "column r is needed to tell rows apart in Rank"),
+        ("SELECT a FROM c WHERE RAND() < 0.5", "reads the clock or another non-deterministic value"),
+        ("SELECT b, a + RAND() AS r FROM c ORDER BY b LIMIT 3", "column r is needed to identify rows in Rank"),
     ] {
         let warnings = asked(&format!("{CHANGES} {statement}")).warnings;
         assert!(matches!(warnings.as_slice(), [only] if only.contains(warning)), "{statement}: {warnings:?}");

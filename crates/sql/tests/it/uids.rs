@@ -250,7 +250,7 @@ fn hints_that_say_nothing_are_refused_and_comments_are_not() {
         assert!(found.message.contains(message), "{hint}: {}", found.message);
     }
     let found = error("INSERT INTO out SELECT /*+ STATE_UID('a') */ k, v FROM t;");
-    assert!(found.message.contains("STATE_UID on a SELECT that keeps no state"), "{}", found.message);
+    assert!(found.message.contains("STATE_UID cannot be used on a SELECT that keeps no state"), "{}", found.message);
     for comment in ["/* + */", "/*x+ y */", "-- a + b\n"] {
         assert_eq!(windows(&COUNT.replace("SELECT", &format!("SELECT {comment}"))), windows(COUNT), "{comment}");
     }

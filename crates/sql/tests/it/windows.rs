@@ -304,31 +304,31 @@ fn refused_windows() {
     ]), @r##"
 SELECT COUNT(*) FROM TABLE(TUMBLE(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
     UNSUPPORTED: line 3, column 72: PARTITION BY in TUMBLE is not supported
-    hint: Its windows are those of all rows.
+    hint: Its windows are the same for all rows.
 SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
-    INVALID_SQL: line 3, column 44: the sessions are those of k, but the rows are grouped by other keys
+    INVALID_SQL: line 3, column 44: the sessions are partitioned by k, but the rows are grouped by other keys
     hint: GROUP BY window_start, window_end and the columns of PARTITION BY.
 SELECT COUNT(*) FROM TABLE(SESSION(TABLE t PARTITION BY k + 1, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
     INVALID_SQL: line 3, column 73: PARTITION BY takes columns
     hint: Compute it in a subquery.
 SELECT v FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE, INTERVAL '2' DAY))
-    UNSUPPORTED: line 3, column 37: CUMULATE with 2880 windows that each take a copy of a row is not supported
-    hint: Aggregate over the windows alone, or take fewer.
+    UNSUPPORTED: line 3, column 37: CUMULATE that copies each row into 2880 windows is not supported
+    hint: Aggregate directly over the windows, or use fewer windows per row.
 SELECT COUNT(*) FROM TABLE(CUMULATE(TABLE t, DESCRIPTOR(ts), INTERVAL '5' HOUR, INTERVAL '1' DAY)) GROUP BY window_start, window_end
-    INVALID_SQL: line 3, column 44: the size of 86400000 ms is no multiple of the step of 18000000 ms
-    hint: Flink asks for the same; the order is step, then size.
+    INVALID_SQL: line 3, column 44: the size of 86400000 ms is not a multiple of the step of 18000000 ms
+    hint: Flink has the same requirement; the order is step, then size.
 SELECT COUNT(*) FROM TABLE(SESSION(TABLE t, DESCRIPTOR(ts), INTERVAL '0' HOUR)) GROUP BY window_start, window_end
-    INVALID_SQL: line 3, column 86: the gap of a window is longer than nothing
+    INVALID_SQL: line 3, column 86: the gap of a window must be positive
 SELECT COUNT(*) FROM TABLE(SESSION(TABLE t, DESCRIPTOR(ts))) GROUP BY window_start, window_end
     INVALID_SQL: line 3, column 44: SESSION has no gap
     hint: Write SESSION(TABLE t PARTITION BY key, DESCRIPTOR(ts), INTERVAL '10' MINUTE).
 SELECT COUNT(*) FROM TABLE(HOPS(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) GROUP BY window_start, window_end
     UNSUPPORTED: line 3, column 44: the table function HOPS is not supported
-    hint: TUMBLE, HOP, CUMULATE and SESSION are.
+    hint: Use TUMBLE, HOP, CUMULATE or SESSION.
 SELECT MAX(n) FROM (SELECT COUNT(*) AS n, window_start AS a, window_end AS b FROM TABLE(SESSION(TABLE t PARTITION BY k, DESCRIPTOR(ts), INTERVAL '1' HOUR))
     GROUP BY k, window_start, window_end) GROUP BY a, b
-    UNSUPPORTED: line 3, column 105: grouping the windows of SESSION again is not supported
-    hint: Aggregate once, or put the results into windows of their own: TUMBLE(TABLE v, DESCRIPTOR(window_time), …).
+    UNSUPPORTED: line 3, column 105: regrouping SESSION windows is not supported
+    hint: Aggregate once, or apply a new window to the results: TUMBLE(TABLE v, DESCRIPTOR(window_time), …).
 "##);
 }
 
@@ -346,8 +346,8 @@ fn refused_older_windows() {
         "SELECT TUMBLE(ts, INTERVAL '1' HOUR) FROM t",
     ]), @r##"
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(v, INTERVAL '1' HOUR)
-    INVALID_SQL: line 3, column 56: column v is no time attribute (It is BIGINT, but no watermark follows it.)
-    hint: Declare WATERMARK FOR it on the table, and pass it on as it is; or use a column AS PROCTIME().
+    INVALID_SQL: line 3, column 56: column v is not a time attribute (It is BIGINT, but has no watermark.)
+    hint: Declare a WATERMARK FOR it on the table and select it unmodified, or use a column AS PROCTIME().
 SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts)
     INVALID_SQL: line 3, column 49: TUMBLE takes a time attribute and intervals, not 1 arguments
     hint: Write TUMBLE(ts, INTERVAL '10' SECOND).
@@ -359,15 +359,15 @@ SELECT COUNT(*) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR), SESSION(ts, INTER
     hint: Group by one window.
 SELECT TUMBLE_START(ts, INTERVAL '1' HOUR) FROM t
     INVALID_SQL: line 3, column 24: TUMBLE_START without GROUP BY TUMBLE(…)
-    hint: TUMBLE_START stands in SELECT and HAVING of a query that groups by TUMBLE(…).
+    hint: TUMBLE_START is allowed in SELECT and HAVING of a query that groups by TUMBLE(…).
 SELECT EXTRACT(HOUR FROM TUMBLE_START(ts, INTERVAL '2' HOUR)) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR)
-    INVALID_SQL: line 3, column 42: TUMBLE_START is of another window than GROUP BY
-    hint: Give it the arguments of TUMBLE in GROUP BY.
+    INVALID_SQL: line 3, column 42: TUMBLE_START does not match the window in GROUP BY
+    hint: Use the same arguments as TUMBLE in GROUP BY.
 SELECT EXTRACT(HOUR FROM TUMBLE_PROCTIME(ts, INTERVAL '1' HOUR)) FROM t GROUP BY TUMBLE(ts, INTERVAL '1' HOUR)
-    INVALID_SQL: line 3, column 42: TUMBLE_PROCTIME is for windows of processing time
+    INVALID_SQL: line 3, column 42: TUMBLE_PROCTIME requires a processing time window
     hint: Write TUMBLE_ROWTIME.
 SELECT EXTRACT(HOUR FROM TUMBLE_ROWTIME(at, INTERVAL '1' HOUR)) FROM t GROUP BY TUMBLE(at, INTERVAL '1' HOUR)
-    INVALID_SQL: line 3, column 42: TUMBLE_ROWTIME is for windows of event time
+    INVALID_SQL: line 3, column 42: TUMBLE_ROWTIME requires an event time window
     hint: Write TUMBLE_PROCTIME.
 SELECT TUMBLE(ts, INTERVAL '1' HOUR) FROM t
     INVALID_SQL: line 3, column 24: the window TUMBLE cannot be used here
@@ -388,22 +388,22 @@ fn refused_grouping_sets_and_aggregates() {
     ]), @r##"
 SELECT GROUPING(k) FROM t
     INVALID_SQL: line 3, column 24: GROUPING cannot be used here
-    hint: GROUPING stands in SELECT and HAVING of a query with GROUP BY.
+    hint: GROUPING is allowed in SELECT and HAVING of a query with GROUP BY.
 SELECT GROUPING(v) FROM t GROUP BY ROLLUP (k)
-    INVALID_SQL: line 3, column 33: v is not grouped by
-    hint: GROUPING takes expressions of GROUP BY.
+    INVALID_SQL: line 3, column 33: v does not appear in GROUP BY
+    hint: The arguments of GROUPING must be GROUP BY expressions.
 SELECT GROUP_ID(k) FROM t GROUP BY ROLLUP (k)
     INVALID_SQL: line 3, column 24: GROUP_ID takes no arguments
 SELECT COUNT(*) FROM t GROUP BY CUBE (k, u, v, k + 1, k + 2, k + 3, k + 4)
     UNSUPPORTED: line 3, column 55: a CUBE of more than 64 grouping sets is not supported
-    hint: Name those that you need: GROUPING SETS (…).
+    hint: List the sets that you need: GROUPING SETS (…).
 SELECT v FROM t GROUP BY ROLLUP (k)
-    INVALID_SQL: line 3, column 24: column v is not grouped by
+    INVALID_SQL: line 3, column 24: column v must appear in GROUP BY
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 SELECT STDDEV_POP(u) FROM t
     INVALID_SQL: line 3, column 24: STDDEV_POP does not take STRING
 SELECT FIRST_VALUE(v, k) FROM t
-    UNSUPPORTED: line 3, column 24: FIRST_VALUE of 2 arguments is not supported
+    UNSUPPORTED: line 3, column 24: FIRST_VALUE with 2 arguments is not supported
     hint: It takes one argument.
 "##);
 }
@@ -426,7 +426,10 @@ fn a_hint_about_a_window_that_is_grouped_again_is_refused_with_its_place() {
         FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR)) AS w GROUP BY window_start, window_end";
     let query = format!("SELECT SUM(n) FROM ({hinted}) GROUP BY window_start, window_end");
     let refused = refusals(&[&query]);
-    assert!(refused.contains("line 3, column 37: STATE_TTL on a query that keeps no state of its own"), "{refused}");
+    assert!(
+        refused.contains("line 3, column 37: STATE_TTL cannot be used on a query that keeps no state of its own"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -461,7 +464,9 @@ fn windows_of_processing_time_begin_by_the_clocks_of_the_zone() {
     assert_eq!(planned("Europe/Berlin", "HOUR"), Ok(Some(0)));
     let refused = planned("Europe/Berlin", "DAY").expect_err("days of unequal lengths").message;
     assert!(
-        refused.ends_with("of processing time in Europe/Berlin, where clocks are set, is not supported"),
+        refused.ends_with(
+            "processing time window in Europe/Berlin, a time zone whose UTC offset changes, is not supported"
+        ),
         "{refused}"
     );
 }
@@ -478,7 +483,7 @@ fn tables_say_alike_after_how_long_they_are_idle() {
     assert_eq!(timeout_ms(&format!("SET 'table.exec.source.idle-timeout' = '5 s'; {both}")), Ok(5000));
     let refused = timeout_ms(both).expect_err("two timeouts").message;
     assert!(
-        refused.ends_with("another 'scan.watermark.idle-timeout' for table u than for t is not supported"),
+        refused.ends_with("different values of 'scan.watermark.idle-timeout' for tables u and t is not supported"),
         "{refused}"
     );
 }

@@ -35,7 +35,7 @@ type Refusal = String;
 
 /// The schema message in a file's header, behind the file's magic.
 pub(crate) fn check_schema(header: &[u8]) -> Result<(), Refusal> {
-    let message = header.get(PREFIX_BYTES..).ok_or("it ends within its schema")?;
+    let message = header.get(PREFIX_BYTES..).ok_or("its schema is truncated")?;
     if !header.starts_with(&[0xff; 4]) {
         return Err("its schema message has no continuation marker".to_owned());
     }
@@ -56,7 +56,7 @@ fn check_field(field: &Field<'_>) -> Result<(), Refusal> {
     let name = field.name().ok_or("a column has no name")?;
     let entries = field.custom_metadata().into_iter().flatten();
     let known = field.dictionary().is_none() && entries.into_iter().all(|e| e.key().is_some() && e.value().is_some());
-    if known && is_known(field) == Some(true) { Ok(()) } else { Err(format!("column {name:?} is of no known type")) }
+    if known && is_known(field) == Some(true) { Ok(()) } else { Err(format!("column {name:?} has an unknown type")) }
 }
 
 /// Whether a column is of a type that state has, and Arrow knows.
@@ -105,20 +105,20 @@ fn is_known(field: &Field<'_>) -> Option<bool> {
 pub(crate) fn check_block(schema: &Schema, bytes: &[u8], metadata: usize, rows: u64) -> Result<(), Refusal> {
     let (message, body) = match (bytes.get(PREFIX_BYTES..metadata), bytes.get(metadata..)) {
         (Some(message), Some(body)) if bytes.starts_with(&[0xff; 4]) => (message, body),
-        _ => return Err("its message is not where it should be".to_owned()),
+        _ => return Err("its message is not at the expected position".to_owned()),
     };
     let message = root_as_message(message).map_err(|error| error.to_string())?;
     if message.version() != MetadataVersion::V5 || message.header_type() != MessageHeader::RecordBatch {
-        return Err("it is no record batch".to_owned());
+        return Err("it is not a record batch".to_owned());
     }
-    let batch = message.header_as_record_batch().ok_or("it is no record batch")?;
+    let batch = message.header_as_record_batch().ok_or("it is not a record batch")?;
     if rows > ROWS_MAX || u64::try_from(batch.length()) != Ok(rows) {
         return Err(format!("it does not hold {rows} rows"));
     }
     let compressed = match batch.compression() {
         None => false,
         Some(how) if how.codec() == CompressionType::LZ4_FRAME && how.method() == BodyCompressionMethod::BUFFER => true,
-        Some(_) => return Err("it is compressed in another way than LZ4".to_owned()),
+        Some(_) => return Err("it uses a compression codec other than LZ4".to_owned()),
     };
     check_columns(schema, &batch, &Body { bytes: body, compressed }, rows)
 }
@@ -136,7 +136,7 @@ fn check_columns(schema: &Schema, batch: &RecordBatch<'_>, body: &Body<'_>, rows
     if nodes.next().is_some() || buffers.next().is_some() || more.next().is_some() {
         return Err("it has more columns than its schema".to_owned());
     }
-    if total > COLUMNS_BYTES_MAX { Err(format!("it claims to become {total} bytes")) } else { Ok(()) }
+    if total > COLUMNS_BYTES_MAX { Err(format!("it declares an uncompressed size of {total} bytes")) } else { Ok(()) }
 }
 
 /// What the message says of columns that have not been checked yet.
@@ -180,11 +180,11 @@ where
         for index in 0..own {
             let buffer = self.buffers.next().ok_or_else(few)?;
             let place = (u64::try_from(buffer.offset()), u64::try_from(buffer.length()));
-            let (Ok(offset), Ok(length)) = place else { return Err("a buffer lies outside of it".to_owned()) };
+            let (Ok(offset), Ok(length)) = place else { return Err("a buffer is out of bounds".to_owned()) };
             let validity = if index == 0 && nulls > 0 { held.div_ceil(8) } else { 0 };
             let becomes = self.body.check_buffer(offset, length, validity)?;
             if index == 1 && !becomes.is_multiple_of(unit) {
-                return Err(format!("a buffer of column {:?} ends within a value", field.name()));
+                return Err(format!("a buffer of column {:?} ends in the middle of a value", field.name()));
             }
             self.total = self.total.saturating_add(becomes);
         }
@@ -218,7 +218,7 @@ impl Body<'_> {
     fn check_buffer(&self, offset: u64, length: u64, needed: u64) -> Result<u64, Refusal> {
         let place = usize::try_from(offset).ok().zip(usize::try_from(length).ok());
         let buffer = place.and_then(|(offset, length)| self.bytes.get(offset..offset.checked_add(length)?));
-        let buffer = buffer.ok_or("a buffer lies outside of it")?;
+        let buffer = buffer.ok_or("a buffer is out of bounds")?;
         let short = || "a buffer is too short".to_owned();
         if !self.compressed || buffer.is_empty() {
             return if length >= needed { Ok(length) } else { Err(short()) };
@@ -230,7 +230,8 @@ impl Body<'_> {
             return if packed_bytes >= needed { Ok(packed_bytes) } else { Err(short()) };
         }
         let possible = u64::try_from(claimed).ok().filter(|claimed| *claimed <= packed_bytes * EXPANSION_MAX);
-        let claimed = possible.ok_or_else(|| format!("a buffer of {packed_bytes} bytes claims to become {claimed}"))?;
+        let claimed = possible
+            .ok_or_else(|| format!("a buffer of {packed_bytes} bytes declares an uncompressed size of {claimed}"))?;
         if needed > 0 {
             let made =
                 std::io::copy(&mut lz4_flex::frame::FrameDecoder::new(packed).take(needed), &mut std::io::sink());

@@ -143,7 +143,8 @@ impl BlockEncoder {
         }
         self.nulls(rows, data.nulls())?;
         let first = data.buffers().first().map(|buffer| buffer.as_slice()).unwrap_or_default();
-        let cut = |bytes: usize| first.get(..bytes).ok_or_else(|| Error::internal("a column is shorter than its rows"));
+        let cut =
+            |bytes: usize| first.get(..bytes).ok_or_else(|| Error::internal("a column has fewer values than rows"));
         match data.data_type() {
             DataType::Boolean => self.buffer(cut(rows.div_ceil(8))?),
             DataType::Utf8 | DataType::Binary => self.lists(cut((rows + 1) * size_of::<i32>())?, data),
@@ -157,7 +158,7 @@ impl BlockEncoder {
             DataType::FixedSizeBinary(width) => self.buffer(cut(rows * usize::try_from(*width).unwrap_or(0))?),
             other => match other.primitive_width() {
                 Some(width) => self.buffer(cut(rows * width)?),
-                None => Err(Error::internal(format!("state files have no columns of type {other}"))),
+                None => Err(Error::internal(format!("state files do not support columns of type {other}"))),
             },
         }
     }
@@ -170,7 +171,7 @@ impl BlockEncoder {
             _ => offsets.last_chunk::<4>().map_or(0, |last| i32::from_le_bytes(*last).into()),
         };
         let values = usize::try_from(end).ok().and_then(|end| data.buffers()[1].as_slice().get(..end));
-        self.buffer(values.ok_or_else(|| Error::internal("a column's values end before its offsets"))?)
+        self.buffer(values.ok_or_else(|| Error::internal("a column's offsets point past the end of its values"))?)
     }
 
     fn buffer(&mut self, bytes: &[u8]) -> Result<()> {
@@ -334,5 +335,5 @@ fn whole(column: &ArrayRef) -> Result<ArrayData> {
     }
     let rows: UInt32Array = (0..column.len() as u32).collect::<Vec<_>>().into();
     let copied = take(&make_array(data), &rows, None);
-    copied.map(|copied| copied.to_data()).map_err(|error| arrow_error("rows of state cannot be copied", &error))
+    copied.map(|copied| copied.to_data()).map_err(|error| arrow_error("could not copy state rows", &error))
 }

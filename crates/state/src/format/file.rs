@@ -102,7 +102,7 @@ fn write_each(
 }
 
 pub(crate) fn check_wanted(wanted: &dyn Fn() -> bool) -> Result<()> {
-    if wanted() { Ok(()) } else { Err(Error::new(Code::Cancelled, "the snapshot was given up")) }
+    if wanted() { Ok(()) } else { Err(Error::new(Code::Cancelled, "the snapshot was aborted")) }
 }
 
 /// The schema in the file's header, after checking header and footer.
@@ -115,7 +115,7 @@ pub(crate) fn read_schema(stored: &dyn StoredFile, name: &str, file: &StateFile)
     let mut end = None;
     for block in &file.blocks {
         if block.offset < MAGIC_BYTES || end.is_some_and(|end| end != block.offset) {
-            return Err(corrupt(name, block.offset).with_detail("the manifest's blocks do not follow one another"));
+            return Err(corrupt(name, block.offset).with_detail("the manifest's blocks are not contiguous"));
         }
         end = block.offset.checked_add(block.bytes);
     }
@@ -183,7 +183,7 @@ pub(crate) fn decode_block(
     // A forged buffer can become longer or shorter than it says, which Arrow's reader notices by an assertion. Nothing of
     // the decoder is kept after an error.
     let batch = catch_unwind(AssertUnwindSafe(|| decoder.read_record_batch(&place, &bytes)))
-        .map_err(|_panic| damaged("a compressed buffer does not become what it says".to_owned()))?
+        .map_err(|_panic| damaged("a buffer does not decompress to its declared size".to_owned()))?
         .map_err(|error| damaged(error.to_string()))?;
     match batch {
         Some(batch) if batch.num_rows() as u64 == block.rows => Ok(batch),

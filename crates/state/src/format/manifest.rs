@@ -161,7 +161,7 @@ pub fn publish_manifest(store: &dyn SnapshotStore, manifest: &Manifest) -> Resul
     match read_content(store)? {
         Content::Manifest(found) if found.nonce == manifest.nonce => Ok(()),
         Content::Manifest(found) => {
-            Err(Error::new(Code::AlreadyExists, format!("{place} belongs to snapshot {} already", found.snapshot))
+            Err(Error::new(Code::AlreadyExists, format!("{place} already belongs to snapshot {}", found.snapshot))
                 .with_hint("Every snapshot needs a directory of its own: choose an empty one."))
         }
         Content::Aborted(marker) => Err(aborted(&place, marker)),
@@ -242,7 +242,7 @@ pub fn delete_snapshot(store: &dyn SnapshotStore) -> Result<bool> {
 
 fn aborted(place: &str, marker: Option<AbortMarker>) -> Error {
     let Some(marker) = marker else {
-        return damaged(place, "it is empty, as a full disk leaves it where a snapshot was aborted".to_owned());
+        return damaged(place, "it is empty, which happens when a snapshot is aborted on a full disk".to_owned());
     };
     Error::new(Code::FailedPrecondition, format!("snapshot {} was aborted", marker.snapshot))
         .with_detail(format!("{place}: {}", marker.reason))
@@ -256,9 +256,9 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
     let content = serde_json::to_value(content).map_err(failed)?;
     let compact = serde_json::to_vec(&content).map_err(failed)?;
     if compact.len() as u64 > CONTENT_BYTES_MAX {
-        return Err(Error::new(Code::ResourceExhausted, "the snapshot's manifest would be too large to be read again")
+        return Err(Error::new(Code::ResourceExhausted, "the snapshot's manifest would be too large to read back")
             .with_detail(format!(
-                "it has {} bytes without white space, and may have {CONTENT_BYTES_MAX}",
+                "it has {} bytes excluding whitespace; the limit is {CONTENT_BYTES_MAX}",
                 compact.len()
             ))
             .with_hint("Run the job at a lower parallelism, or split it."));
@@ -278,7 +278,8 @@ fn read_content(store: &dyn SnapshotStore) -> Result<Content> {
     let place = store.describe(MANIFEST);
     let stored = store.open(MANIFEST).map_err(|error| match error.code {
         Code::NotFound => Error::not_found(format!("there is no snapshot: {place} does not exist")).with_hint(
-            "Give the snapshot's own directory, the one with manifest.json in it; one without was never completed.",
+            "Specify the snapshot's own directory, which contains manifest.json; a snapshot without that file \
+             was never completed.",
         ),
         _ => error,
     })?;
@@ -333,9 +334,10 @@ fn check_envelope(file: &Value, crc: u32, place: &str) -> Result<()> {
     let crc = format!("{crc:08x}");
     match file.get("crc32c").and_then(Value::as_str) {
         Some(expected) if expected == crc => Ok(()),
-        expected => {
-            Err(damaged(place, format!("its content has checksum {crc}, it says {}", expected.unwrap_or("none"))))
-        }
+        expected => Err(damaged(
+            place,
+            format!("its content has checksum {crc}, but the recorded checksum is {}", expected.unwrap_or("none")),
+        )),
     }
 }
 

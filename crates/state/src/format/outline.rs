@@ -45,7 +45,7 @@ impl Outline {
                 _ => {}
             }
             if self.depth > DEPTH_MAX {
-                return Err(format!("it is nested more than {DEPTH_MAX} deep"));
+                return Err(format!("it is nested more than {DEPTH_MAX} levels deep"));
             }
             match (before, self.depth) {
                 (0 | 1, 0 | 1) => self.envelope.push(byte),
@@ -59,10 +59,10 @@ impl Outline {
         self.crc = crc32c::crc32c_append(self.crc, &content);
         self.content_bytes += content.len() as u64;
         if self.envelope.len() > ENVELOPE_BYTES_MAX {
-            return Err("it is no JSON object around a content".to_owned());
+            return Err("it is not a JSON object that wraps the manifest's content".to_owned());
         }
         if self.content_bytes > CONTENT_BYTES_MAX {
-            return Err(format!("it has more than {} MiB without its white space", CONTENT_BYTES_MAX >> 20));
+            return Err(format!("it has more than {} MiB excluding whitespace", CONTENT_BYTES_MAX >> 20));
         }
         Ok(())
     }
@@ -105,10 +105,13 @@ mod tests {
 
     #[test]
     fn what_is_out_of_bounds_is_refused_where_that_shows() {
-        assert_eq!(Outline::default().take(&[b'['; 33]).unwrap_err(), "it is nested more than 32 deep");
-        assert_eq!(Outline::default().take(&[0; 2048]).unwrap_err(), "it is no JSON object around a content");
+        assert_eq!(Outline::default().take(&[b'['; 33]).unwrap_err(), "it is nested more than 32 levels deep");
+        assert_eq!(
+            Outline::default().take(&[0; 2048]).unwrap_err(),
+            "it is not a JSON object that wraps the manifest's content"
+        );
         let mut full = Outline { content_bytes: CONTENT_BYTES_MAX - 1, depth: 2, ..Outline::default() };
         assert_eq!(full.take(b"1   "), Ok(()));
-        assert_eq!(full.take(b"1").unwrap_err(), "it has more than 128 MiB without its white space");
+        assert_eq!(full.take(b"1").unwrap_err(), "it has more than 128 MiB excluding whitespace");
     }
 }

@@ -53,7 +53,7 @@ impl FileReader {
     /// `INTERNAL` if there is no such column.
     pub fn project(self, columns: &[usize]) -> Result<Self> {
         let schema = self.schema.project(columns);
-        let schema = schema.map_err(|error| arrow_error("could not choose columns of a state file", &error))?;
+        let schema = schema.map_err(|error| arrow_error("could not project columns of a state file", &error))?;
         Ok(Self { schema: Arc::new(schema), decoder: self.decoder.with_projection(columns.to_vec()), ..self })
     }
 

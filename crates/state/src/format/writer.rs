@@ -64,11 +64,11 @@ impl TableWriter {
         let types = self.schema.fields().iter().map(|field| field.data_type());
         let rows = columns.first().map_or(0, |column| column.len());
         if !columns.iter().map(|column| column.data_type()).eq(types) || columns.iter().any(|c| c.len() != rows) {
-            return Err(Error::internal(format!("columns of state table {:?} do not fit together", self.table)));
+            return Err(Error::internal(format!("columns of state table {:?} are inconsistent", self.table)));
         }
         let hashes = columns[0].as_primitive::<UInt64Type>().values();
         let (Some(&first), Some(&last)) = (hashes.first(), hashes.last()) else {
-            return Err(Error::internal("a block without rows"));
+            return Err(Error::internal("a block has no rows"));
         };
         let segments = self.segment_column.map(|column| segments_in(&columns[column])).transpose()?;
         self.encoder.begin();
@@ -109,7 +109,7 @@ impl TableWriter {
 /// The least and the greatest value in a column of segments.
 fn segments_in(column: &ArrayRef) -> Result<Option<Segments>> {
     let Data::Words(words) = Values::new(column)?.data else {
-        return Err(Error::internal("segments of a state table have no order"));
+        return Err(Error::internal("the segment column of a state table is not of an integer type"));
     };
     Ok(segments_of(words.iter().copied()))
 }

@@ -117,7 +117,7 @@ impl TableReader {
     /// # Errors
     /// `INTERNAL` if there is no such column.
     pub fn project(mut self, columns: &[usize]) -> Result<Self> {
-        let failed = |error| arrow_error("could not choose columns of a state table", &error);
+        let failed = |error| arrow_error("could not project columns of a state table", &error);
         let whole = Arc::clone(&self.schema);
         let mut read: BTreeSet<usize> = columns.iter().copied().chain([0]).collect();
         read.extend(segment_column(&whole));
@@ -334,7 +334,7 @@ impl Iterator for TableReader {
         let next = self.next_batch().and_then(|batch| {
             let (Some(batch), Some(wanted)) = (&batch, &self.wanted) else { return Ok(batch) };
             let projected = batch.project(wanted);
-            projected.map(Some).map_err(|error| arrow_error("could not choose columns of state", &error))
+            projected.map(Some).map_err(|error| arrow_error("could not project state columns", &error))
         });
         if next.is_err() {
             self.cursors.clear();
@@ -404,8 +404,8 @@ impl Cursor {
             (None, _) => None,
             (Some(live_from), Some(column)) => Some((column, live_from)),
             (Some(_), None) => {
-                return Err(Error::new(Code::Corrupt, format!("state file {} has no segments", reader.name()))
-                    .with_detail("the manifest says that some of them are gone"));
+                return Err(Error::new(Code::Corrupt, format!("state file {} has no segment column", reader.name()))
+                    .with_detail("the manifest marks some of its segments as dropped"));
             }
         };
         let identity = identity_columns(reader.schema());
@@ -446,9 +446,8 @@ impl Cursor {
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
         let ends = (hashes.first().copied(), hashes.last().copied());
         if ends != (Some(block.hashes.start()), Some(block.hashes.end())) || !hashes.is_sorted() {
-            return Err(corrupt(self.file.name(), block.offset).with_detail(
-                "the block's rows are not in the order, or in the range, of hashes that they should be in",
-            ));
+            return Err(corrupt(self.file.name(), block.offset)
+                .with_detail("the block's rows are not sorted by key hash, or are outside its hash range"));
         }
         let batch = self.unexpired(batch)?;
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values().clone();
@@ -478,7 +477,7 @@ impl Cursor {
             lives.iter_mut().zip(segments.iter()).for_each(|(lives, &segment)| *lives &= segment >= live_from);
         }
         filter_record_batch(&batch, &BooleanArray::from(lives))
-            .map_err(|error| arrow_error("could not cut state to what is wanted of it", &error))
+            .map_err(|error| arrow_error("could not filter state rows", &error))
     }
 
     /// All that is left of the block, if all of it lies below `bound`.
@@ -616,5 +615,5 @@ impl Source {
 }
 
 fn other_columns(name: &str) -> Error {
-    Error::new(Code::Corrupt, format!("state file {name} has other columns than its siblings"))
+    Error::new(Code::Corrupt, format!("state file {name} has different columns from the other files of its table"))
 }

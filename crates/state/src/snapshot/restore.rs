@@ -60,8 +60,8 @@ impl RestoredRows {
     /// `INTERNAL`.
     pub fn only(self, wanted: impl Fn(u64) -> bool) -> Result<Option<Self>> {
         let wanted = self.hashes().iter().map(|hash| wanted(*hash)).collect::<Vec<bool>>().into();
-        let rows =
-            filter_record_batch(&self.rows, &wanted).map_err(|error| arrow_error("could not cut state", &error))?;
+        let rows = filter_record_batch(&self.rows, &wanted)
+            .map_err(|error| arrow_error("could not filter restored state", &error))?;
         Ok((rows.num_rows() > 0).then_some(Self { rows, ..self }))
     }
 }

@@ -32,7 +32,7 @@ pub(crate) fn write_rows(
     wanted: &dyn Fn() -> bool,
 ) -> Result<StateFile> {
     if columns.iter().any(|(field, gather)| field.data_type() != gather.data_type()) {
-        return Err(Error::internal(format!("columns of state table {table:?} have other types than their values")));
+        return Err(Error::internal(format!("the column types of state table {table:?} do not match their values")));
     }
     let fields = std::iter::once(Field::new(HASH_COLUMN, DataType::UInt64, false));
     let fields = fields.chain(columns.iter().map(|(field, _)| field.clone())).collect();
@@ -185,7 +185,7 @@ impl Picked<'_, '_> {
                 Some(2) => return self.fixed(encoder, &self.values.words, |word| (word as i16).to_le_bytes()),
                 Some(4) => return self.fixed(encoder, &self.values.words, |word| (word as i32).to_le_bytes()),
                 Some(8) => return self.fixed(encoder, &self.values.words, i64::to_le_bytes),
-                _ => return Err(Error::internal(format!("state files have no columns of type {other}"))),
+                _ => return Err(Error::internal(format!("state files do not support columns of type {other}"))),
             },
         }
         Ok(())
@@ -266,5 +266,5 @@ fn bits(room: &mut [u8], order: &[u32], bit: impl Fn(usize) -> bool) {
 }
 
 fn missing() -> Error {
-    Error::internal("a column of state has values of another form than its type")
+    Error::internal("the values of a state column do not match its type")
 }

@@ -171,7 +171,7 @@ impl LocalDirectory {
             return Ok(directory.join(plain_name));
         }
         // Names come out of manifests, which may be anybody's: they must not lead out of the directory.
-        Err(Error::new(Code::Corrupt, format!("{name:?} is not a file name of a snapshot")))
+        Err(Error::new(Code::Corrupt, format!("{name:?} is not a valid snapshot file name")))
     }
 
     /// A new file under a name that nobody has: processes in containers often have the same id, and what a crash has left
@@ -217,8 +217,8 @@ impl SnapshotStore for LocalDirectory {
         match opened {
             Ok(file) => Ok(Box::new(LocalFile { file, path, written: 0, started: 0, finished: false })),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                Err(Error::new(Code::AlreadyExists, format!("file {} exists already", path.display()))
-                    .with_detail("Files of snapshots are written once, under names that no other attempt uses."))
+                Err(Error::new(Code::AlreadyExists, format!("file {} already exists", path.display()))
+                    .with_detail("Snapshot files are written once, under names that no other attempt uses."))
             }
             Err(error) => Err(io_error("create", &path, &error)),
         }
@@ -371,7 +371,7 @@ impl StoredFile for LocalStored {
         let len = self.len()?;
         if offset.checked_add(bytes as u64).is_none_or(|end| end > len) {
             return Err(Error::new(Code::Corrupt, format!("file {} is too short", self.path.display())).with_detail(
-                format!("bytes {offset} to {} are wanted, it has {len}", offset.saturating_add(bytes as u64)),
+                format!("bytes {offset} to {} were requested, but it has {len}", offset.saturating_add(bytes as u64)),
             ));
         }
         let mut buffer = vec![0; bytes];
@@ -403,7 +403,7 @@ pub fn disk_error(message: String, error: &io::Error) -> Error {
         return failure;
     }
     failure.with_hint(
-        "The disk of the snapshots is full: delete those that nobody needs (`weir snapshots list` shows their sizes), or \
+        "The snapshot disk is full: delete unneeded snapshots (`weir snapshots list` shows their sizes), or \
          free other space on it.",
     )
 }

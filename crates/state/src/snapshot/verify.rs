@@ -183,7 +183,7 @@ fn check_hashes(column: &arrow::array::ArrayRef, name: &str, block: &StateBlock)
     if inside && hashes.is_sorted() {
         return Ok(());
     }
-    let detail = if inside { "its rows are not sorted by key hash" } else { "its hashes lie outside of its range" };
+    let detail = if inside { "its rows are not sorted by key hash" } else { "its key hashes are outside its range" };
     Err(Error::new(Code::Corrupt, format!("state file {name} is damaged at offset {}", block.offset))
         .with_detail(detail))
 }

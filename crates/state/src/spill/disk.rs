@@ -57,13 +57,16 @@ impl SpillDisk {
 
     fn failed(&self, what: &str, error: &io::Error) -> Error {
         let failure = Error::io(format!("could not {what} state in {}", self.directory.display()), error);
-        failure.with_hint("Set the TaskManager's state.directory to a disk that it can write to, and that has room.")
+        failure.with_hint("Set the TaskManager's state.directory to a writable disk with enough free space.")
     }
 
     pub(super) fn damaged(&self) -> Error {
         // Not `CORRUPT`, which would be held against a snapshot.
-        Error::new(Code::Io, format!("state in {} is not what was written there", self.directory.display()))
-            .with_hint("The job goes on from its last snapshot. If this happens again, replace the disk.")
+        Error::new(
+            Code::Io,
+            format!("spilled state in {} differs from the data that was written", self.directory.display()),
+        )
+        .with_hint("The job restarts from its last snapshot. If this happens again, replace the disk.")
     }
 }
 
@@ -97,10 +100,14 @@ impl SpillFile {
         let used = disk.used.fetch_add(more, Ordering::Relaxed) + more;
         if used > disk.limit {
             return Err(Error::new(Code::ResourceExhausted, "state exceeds the TaskManager's disk budget")
-                .with_detail(format!("{used} of {} bytes are wanted in {}", disk.limit, disk.directory.display()))
+                .with_detail(format!(
+                    "{used} bytes are needed, but the budget is {} bytes in {}",
+                    disk.limit,
+                    disk.directory.display()
+                ))
                 .with_hint(
-                    "Raise state.disk_budget, or the job's parallelism over more TaskManagers; or give its state a time \
-                     to live.",
+                    "Raise state.disk_budget, raise the job's parallelism to spread it over more TaskManagers, \
+                     or set a state TTL.",
                 ));
         }
         disk.written.fetch_add(more, Ordering::Relaxed);

@@ -133,7 +133,7 @@ impl<'t> Decoder<'t> {
     }
 
     pub(super) fn add(&mut self, hash: u64, rows: &[u8], emit: Emit<'_>) -> Result<()> {
-        let unreadable = || Error::internal("spilled rows do not fit their tables");
+        let unreadable = || Error::internal("spilled rows do not match their tables");
         let mut bytes = Reader(rows);
         while !bytes.0.is_empty() {
             let (number, rows) = bytes.number().zip(bytes.number()).ok_or_else(unreadable)?;
@@ -185,7 +185,7 @@ impl Growing<'_> {
             arrays.push(column.take(field.data_type())?);
         }
         RecordBatch::try_new(Arc::clone(&self.table.schema), arrays)
-            .map_err(|error| arrow_error("spilled rows do not fit their table", &error))
+            .map_err(|error| arrow_error("spilled rows do not match their table", &error))
     }
 }
 

@@ -421,7 +421,7 @@ impl RunWriter {
         let length = u32::try_from(block.len()).map_err(|_| {
             Error::new(
                 Code::ResourceExhausted,
-                format!("a row of the key with hash {:016x} has over 4 GiB", self.last.unwrap_or(0)),
+                format!("a row of the key with hash {:016x} exceeds 4 GiB", self.last.unwrap_or(0)),
             )
             .with_hint("A row of state is stored in one piece: group or join by more columns.")
         })?;

@@ -115,6 +115,6 @@ impl UnrestoredKeys {
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
         let is_kept: Vec<bool> = hashes.iter().map(|hash| self.restored.binary_search(hash).is_err()).collect();
         filter_record_batch(batch, &BooleanArray::from(is_kept))
-            .map_err(|error| arrow_error("could not leave out restored keys", &error))
+            .map_err(|error| arrow_error("could not filter out restored keys", &error))
     }
 }

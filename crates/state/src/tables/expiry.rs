@@ -49,7 +49,7 @@ impl Expiry {
     /// `INVALID_ARGUMENT` for a time of nothing.
     pub fn new(ttl_ms: u64) -> Result<Self> {
         let ttl_ms = i64::try_from(ttl_ms).ok().filter(|ttl| *ttl > 0);
-        let ttl_ms = ttl_ms.ok_or_else(|| Error::invalid("a time to live is longer than nothing"))?;
+        let ttl_ms = ttl_ms.ok_or_else(|| Error::invalid("state TTL must be greater than zero"))?;
         // Rounded up, so that no row goes too early.
         let slice_ms = (ttl_ms - 1) / SLICES + 1;
         let slices = (ttl_ms - 1) / slice_ms + 1;

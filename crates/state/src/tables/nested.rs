@@ -50,7 +50,7 @@ pub(crate) fn encode(array: &ArrayRef) -> Result<LargeBinaryArray> {
 /// # Errors
 /// `CORRUPT` for bytes that are no value of the type.
 pub(crate) fn decode<'a>(data_type: &DataType, rows: impl Iterator<Item = Option<&'a [u8]>>) -> Result<ArrayRef> {
-    let corrupt = || Error::new(Code::Corrupt, format!("a value in state is no {data_type}"));
+    let corrupt = || Error::new(Code::Corrupt, format!("a value in state is not a valid {data_type}"));
     let mut column = Growing::new(data_type)?;
     for row in rows {
         match row {
@@ -291,7 +291,7 @@ impl<'a, 't> Growing<'a, 't> {
     }
 
     fn finish(mut self) -> Result<ArrayRef> {
-        let failed = |error: ArrowError| arrow_error("nested values in state do not fit their type", &error);
+        let failed = |error: ArrowError| arrow_error("nested values in state do not match their type", &error);
         let rows = self.valid.len();
         let nulls = Some(NullBuffer::new(self.valid.finish())).filter(|nulls| nulls.null_count() > 0);
         Ok(match self.parts {

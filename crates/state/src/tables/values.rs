@@ -333,7 +333,7 @@ impl Values {
             BinaryView => Arc::new(values.collect::<BinaryViewArray>()),
             FixedSizeBinary(width) => Arc::new(
                 FixedSizeBinaryArray::try_from_sparse_iter_with_size(values, *width)
-                    .map_err(|error| arrow_error("binary values in state have another width", &error))?,
+                    .map_err(|error| arrow_error("binary values in state have the wrong width", &error))?,
             ),
             other if nested::is_nested(other) => nested::decode(other, values)?,
             other => return Err(Error::internal(format!("bytes cannot be read as {other}"))),
@@ -376,7 +376,7 @@ pub(crate) fn arrow_error(message: &str, error: &ArrowError) -> Error {
 
 fn unsupported(data_type: &DataType) -> Error {
     Error::new(Code::Unsupported, format!("state cannot hold values of type {data_type}"))
-        .with_hint("CAST it to a type that columns of tables can have.")
+        .with_hint("CAST it to a type that is supported for table columns.")
 }
 
 fn widen<P: ArrowPrimitiveType, N: ArrowNativeType>(

@@ -233,7 +233,7 @@ impl Producer {
     fn check(&self, partition: PartitionId) -> Result<()> {
         if partition.0 >= self.partitions.get() {
             return Err(Error::not_found(format!("the stream has no partition {partition}"))
-                .with_detail(format!("it has {}, from 0", self.partitions)));
+                .with_detail(format!("it has {}, numbered from 0", self.partitions)));
         }
         Ok(())
     }
@@ -295,7 +295,7 @@ impl Driver {
                 return;
             }
             if lost.as_ref().is_none_or(|(_, last)| *last != error) {
-                info!(stream = %self.stream, producer = %self.id, %error, "lost the store, trying again");
+                info!(stream = %self.stream, producer = %self.id, %error, "lost the connection to the store, retrying");
             }
             lost = Some((since, error));
             tokio::time::sleep(backoff.failed()).await;
@@ -358,10 +358,10 @@ impl Driver {
 
     fn accept(&mut self, reply: pb::AppendReply) -> Result<()> {
         let Some((number, partition)) = self.sent.pop_front() else {
-            return Err(Error::internal("the store answered what was not asked"));
+            return Err(Error::internal("the store sent an unexpected response"));
         };
         if number != reply.request {
-            return Err(Error::internal("the store's answers are out of order"));
+            return Err(Error::internal("the store's responses are out of order"));
         }
         let appended = append_result(reply)?;
         self.shared.lanes.lock().acknowledge(partition, appended.base_offset, Instant::now());

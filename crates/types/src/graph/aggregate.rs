@@ -163,7 +163,7 @@ impl GroupAggregateSpec {
     pub(super) fn validate(&self, columns: &Columns) -> Result<()> {
         columns.reads(0, self.keys.iter().copied().chain(AggregateSpec::reads(&self.aggregates)))?;
         if self.window_end.is_some_and(|key| key >= self.keys.len()) {
-            return Err(Error::invalid("the end of an aggregate's window is none of its keys"));
+            return Err(Error::invalid("the window end of an aggregate is not one of its keys"));
         }
         columns.reads(0, AggregateSpec::reads_combined(&self.aggregates).filter(|_| self.combined))?;
         columns.produces(self.keys.len() + self.aggregates.len())

@@ -54,7 +54,7 @@ impl JobGraph {
         match self.edges.iter().find(|edge| edge.exchange == Exchange::Forward && of(edge.from) != of(edge.to)) {
             None => Ok(self),
             Some(edge) => Err(Error::invalid(format!("the job cannot run at parallelism {parallelism}"))
-                .with_detail(format!("operators {} and {} have equally many subtasks", edge.from, edge.to))),
+                .with_detail(format!("operators {} and {} must have the same parallelism", edge.from, edge.to))),
         }
     }
 

@@ -173,7 +173,8 @@ impl JoinSpec {
             let (keys, wanted) = (input.keys.len(), self.nulls_equal.len());
             if keys != wanted || input.columns.len() != widths[number] {
                 return Err(Error::invalid(format!(
-                    "input {number} of a join has {keys} keys, not {wanted}, or other columns"
+                    "input {number} of a join has the wrong number of columns or keys ({keys} keys, expected \
+                     {wanted})"
                 )));
             }
             columns.reads(number, self.bounds.iter().map(|bounds| bounds.columns()[number]))?;
@@ -181,10 +182,10 @@ impl JoinSpec {
         if matches!(self.bounds, Some(TimeBounds::Version { .. }))
             && !matches!(self.kind, JoinKind::Inner | JoinKind::Left)
         {
-            return Err(Error::invalid("a join with versions is an inner or a left one"));
+            return Err(Error::invalid("a temporal join must be an inner or left join"));
         }
         if matches!(self.bounds, Some(TimeBounds::Until { .. })) && self.kind != JoinKind::Inner {
-            return Err(Error::invalid("a join whose rows go before others match them is an inner one"));
+            return Err(Error::invalid("a join whose rows can expire before they are matched must be an inner join"));
         }
         let joined = if self.kind.is_filter() { widths[0] } else { widths[0] + widths[1] };
         columns.in_range(self.output.iter().copied(), joined)?;

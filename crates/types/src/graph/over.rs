@@ -83,13 +83,13 @@ impl OverSpec {
             Frame::Rows { .. } | Frame::Between { .. } => false,
         };
         if distance && self.order.len() != 1 {
-            return Err(Error::invalid("a distance in time without the one column that it is measured in"));
+            return Err(Error::invalid("a RANGE frame with an offset requires exactly one ORDER BY column"));
         }
         if self.mode == OverMode::EventTime && self.order.is_empty() {
-            return Err(Error::invalid("the order of event time without a column that has it"));
+            return Err(Error::invalid("an event-time OVER window requires an ORDER BY column"));
         }
         if matches!(self.frame, Frame::Between { .. }) && !matches!(self.mode, OverMode::Updates { .. }) {
-            return Err(Error::invalid("results are final over a frame that does not end with its row"));
+            return Err(Error::invalid("a frame that does not end at the current row requires updating results"));
         }
         let fits = |call: &AggregateSpec| match call.function {
             AggregateFunction::Positional(Positional::NthValue(_)) => call.argument.is_some(),
@@ -97,7 +97,9 @@ impl OverSpec {
             _ => true,
         };
         if !self.aggregates.iter().all(fits) {
-            return Err(Error::invalid("a window function lacks its argument, or the frame of all rows"));
+            return Err(Error::invalid(
+                "a window function lacks its argument, or requires a frame over the whole partition",
+            ));
         }
         Ok(())
     }

@@ -126,14 +126,14 @@ impl PatternSpec {
             conditions().find(|condition| condition.schema.fields().len() != condition.values.len())
         {
             let text = &condition.expr.text;
-            return Err(Error::invalid(format!("the condition {text} is not over the values that it has")));
+            return Err(Error::invalid(format!("the schema of the condition {text} does not match its values")));
         }
         if self.variables.iter().all(|variable| variable.rows_min == 0) {
-            return Err(Error::invalid("a pattern that matches no rows"));
+            return Err(Error::invalid("a pattern must not allow an empty match"));
         }
         let ordered_by_time = self.order.first().is_none_or(|sort| Some(sort.column) == self.time);
         if !ordered_by_time || (self.within_ms.is_some() && self.time.is_none()) {
-            return Err(Error::invalid("a pattern over rows whose time is not known"));
+            return Err(Error::invalid("a pattern's time column is missing or is not its first ORDER BY column"));
         }
         Ok(())
     }

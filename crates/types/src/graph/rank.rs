@@ -114,12 +114,16 @@ impl RankSpec {
             .reads(0, self.keys.iter().chain(self.input.columns()).chain(&self.window_end).copied().chain(sorted))?;
         columns.produces(width + usize::from(self.rank_column))?;
         if self.from == 0 || self.to.is_some_and(|to| to < self.from) {
-            return Err(Error::invalid(format!("no rank lies between {} and {:?}", self.from, self.to)));
+            return Err(Error::invalid(format!("invalid rank range from {} to {:?}", self.from, self.to)));
         }
         if self.newest_first && !self.is_single() {
-            return Err(Error::invalid("the newest of equal rows comes first only where one passes"));
+            return Err(Error::invalid("ties can be ordered newest first only if a single row per key is kept"));
         }
         let window = self.window_end.is_none_or(|end| self.keys.contains(&end) && self.input == RowChanges::Inserts);
-        if window { Ok(()) } else { Err(Error::invalid("a window's end that is no key, or whose rows change")) }
+        if window {
+            Ok(())
+        } else {
+            Err(Error::invalid("a window Top-N requires append-only input and the window end among its keys"))
+        }
     }
 }

@@ -34,7 +34,7 @@ impl SinkSpec {
         let names = self.connector.options.get(Self::DROPPED_NULLS).map_or("", String::as_str);
         let column = |name| {
             let found = schema.fields().iter().position(|field| field.name() == name);
-            found.ok_or_else(|| Error::invalid(format!("table {} has no column {name} to find NULLs in", self.table)))
+            found.ok_or_else(|| Error::invalid(format!("table {} has no column {name} to check for NULLs", self.table)))
         };
         names.lines().map(column).collect()
     }

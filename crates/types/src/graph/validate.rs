@@ -70,7 +70,9 @@ impl JobGraph {
             }
         }
         match self.edges.iter().find(|edge| !seen.contains(&edge.to) || !seen.contains(&edge.from)) {
-            Some(edge) => Err(Error::invalid(format!("edge {} → {} has an unknown end", edge.from, edge.to))),
+            Some(edge) => {
+                Err(Error::invalid(format!("edge {} → {} refers to an unknown operator", edge.from, edge.to)))
+            }
             None => self.validate_columns(&all),
         }
     }

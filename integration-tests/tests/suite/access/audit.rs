@@ -39,7 +39,7 @@ fn deeds_and_refusals_are_in_the_log_and_in_the_files_and_outlive_a_restart() {
         format!("admin | CreateToken |  | token for ada as developer:shop | done | token {token} of ada"),
         format!("ada | Submit | shop | script job | done | job {job} (totals)"),
         format!("ada | TriggerSnapshot | shop | job {job} (totals) | done | snapshot {saved}"),
-        "ada | SetQuota |  |  | refused | SetQuota takes an admin".to_owned(),
+        "ada | SetQuota |  |  | refused | SetQuota requires an admin".to_owned(),
         "ada | CancelJob |  | job payroll | refused | job \"payroll\" does not exist".to_owned(),
         "admin | SetQuota |  | quota namespace:shop | done | ".to_owned(),
         format!(
@@ -47,7 +47,7 @@ fn deeds_and_refusals_are_in_the_log_and_in_the_files_and_outlive_a_restart() {
         ),
     ];
     assert_eq!(file(&site, "jobmanager"), expected);
-    let refusal = "DescribeStream of stream bank/in takes the role viewer in namespace bank";
+    let refusal = "DescribeStream of stream bank/in requires the role viewer in namespace bank";
     let at_store = [
         "ada | CreateStream | shop | stream shop/in | done | ".to_owned(),
         format!("ada | DescribeStream | bank | stream bank/in | refused | {refusal}"),
@@ -76,7 +76,7 @@ async fn strangers_do_not_flood_it() {
     for records in [told(&site.ok(&site.admin, &["--json", "audit"])), file(&site, "jobmanager")] {
         assert!((10..=21).contains(&records.len()), "{records:#?}");
         assert!(
-            records.iter().all(|record| record == " | ListJobs |  |  | refused | this takes a login"),
+            records.iter().all(|record| record == " | ListJobs |  |  | refused | authentication required"),
             "{records:#?}"
         );
     }

@@ -46,7 +46,7 @@ fn a_login_is_kept_for_its_cluster_in_a_file_that_only_its_user_reads() {
     let site = Site::start(&[]);
     let (ada, bob) = (site.token("ada", &["viewer:shop"]), site.token("bob", &["viewer:shop"]));
     let file = site.cluster.path("home/weir/tokens.json");
-    assert_eq!(site.refused("", &["list"], UNAUTHENTICATED), "this takes a login");
+    assert_eq!(site.refused("", &["list"], UNAUTHENTICATED), "authentication required");
     assert_eq!(run(&mut site.command("", &["login"]), "weir_made_up\n").code, UNAUTHENTICATED);
     assert!(!std::fs::exists(&file).expect("a directory"));
 
@@ -57,16 +57,19 @@ fn a_login_is_kept_for_its_cluster_in_a_file_that_only_its_user_reads() {
     assert_eq!(site.json("", &["whoami"])["user"], "ada");
     assert_eq!(site.json(&bob, &["whoami"])["user"], "bob", "the environment goes first");
     let by_another_name = site.cluster.jobmanagers()[0].replace("127.0.0.1", "localhost");
-    assert_eq!(site.refused("", &["whoami", "-m", &by_another_name], UNAUTHENTICATED), "this takes a login");
+    assert_eq!(site.refused("", &["whoami", "-m", &by_another_name], UNAUTHENTICATED), "authentication required");
 
     let own = site.cluster.write("bob.token", &bob);
     let set_mode = |mode| std::fs::set_permissions(&own, std::fs::Permissions::from_mode(mode)).expect("a file");
     set_mode(0o640);
-    assert_eq!(site.refused("", &["whoami", "--token-file", &own], 8), format!("others can read the token in {own}"));
+    assert_eq!(
+        site.refused("", &["whoami", "--token-file", &own], 8),
+        format!("other users can read the token in {own}")
+    );
     set_mode(0o600);
     assert_eq!(site.json("", &["whoami", "--token-file", &own])["user"], "bob");
     site.ok("", &["logout"]);
-    assert_eq!(site.refused("", &["list"], UNAUTHENTICATED), "this takes a login");
+    assert_eq!(site.refused("", &["list"], UNAUTHENTICATED), "authentication required");
 
     let next = "a token of another admin";
     let file = site.cluster.certificates().admin_token_of(&NodeName::JobManager(1)).expect("a path");
@@ -106,8 +109,8 @@ fn tokens_of_an_issuer_count_at_jobmanager_and_store_while_its_keys_change() {
     for (token, why) in [
         (first.sign(&claims(&name, "weir", 1)), "the token has expired"),
         (first.sign(&claims(&name, "mail", LATER)), "the token is for another audience"),
-        (first.sign(&claims("other", "weir", LATER)), "the token is of another issuer"),
-        (second.sign(&claims(&name, "weir", LATER)), "the token is signed with no key of the issuer"),
+        (first.sign(&claims("other", "weir", LATER)), "the token is from another issuer"),
+        (second.sign(&claims(&name, "weir", LATER)), "the token is not signed with any of the issuer's keys"),
     ] {
         assert_eq!(site.refused(&token, &["list"], UNAUTHENTICATED), why);
         assert_eq!(site.refused(&token, &["stream", "list"], UNAUTHENTICATED), why);

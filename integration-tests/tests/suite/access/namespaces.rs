@@ -42,7 +42,7 @@ fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
     let carl = site.token("carl", &["viewer:shop", "developer:bank"]);
     site.ok(&carl, &["snapshots", "show", &snapshot]);
     let restore = ["run", "-d", &script, "--namespace", "bank", "-s", &snapshot];
-    assert_eq!(site.refused(&carl, &restore, DENIED), "this takes the role developer in namespace shop");
+    assert_eq!(site.refused(&carl, &restore, DENIED), "this operation requires the role developer in namespace shop");
 }
 
 #[test]
@@ -50,17 +50,20 @@ fn the_owner_is_who_has_logged_in_and_others_things_take_an_admin() {
     let site = Site::start(&[]);
     let [ada, bob] = ["ada", "bob"].map(|user| site.token(user, &["developer:shop"]));
     let (viewer, script) = (site.token("vera", &["viewer:shop"]), site.script(IDLE));
-    assert_eq!(site.refused(&bob, &["run", "-d", &script, "--owner", "ada"], DENIED), "acting as ada takes an admin");
+    assert_eq!(
+        site.refused(&bob, &["run", "-d", &script, "--owner", "ada"], DENIED),
+        "acting as ada requires an admin"
+    );
     let job = site.submit(&ada, IDLE, &[]);
     assert_eq!(site.json(&viewer, &["job", "show", &job])["job"]["owner"], "ada");
 
     let [of_bob, of_ada, _newest] = [&bob, &ada, &ada].map(|token| text(&site.json(token, &["savepoint", &job])["id"]));
-    let others = format!("snapshot {of_ada} belongs to ada: this takes its owner, or an admin");
+    let others = format!("snapshot {of_ada} belongs to ada: only its owner or an admin may do this");
     assert_eq!(site.refused(&bob, &["snapshots", "delete", &of_ada], DENIED), others);
     assert_eq!(site.refused(&bob, &["snapshots", "unpin", &of_ada], DENIED), others);
     site.refused(&bob, &["run", "-d", &script, "-s", &of_ada, "--claim-mode", "claim"], DENIED);
     site.refused(&bob, &["savepoint", &job, "--evict-oldest"], DENIED);
-    assert_eq!(site.refused(&bob, &["snapshots", "delete", &of_bob, "--force"], DENIED), "force takes an admin");
+    assert_eq!(site.refused(&bob, &["snapshots", "delete", &of_bob, "--force"], DENIED), "force requires an admin");
     site.ok(&bob, &["run", &script, "-s", &of_ada, "--plan"]);
     site.ok(&bob, &["snapshots", "delete", &of_bob]);
     site.ok(&site.admin, &["snapshots", "delete", &of_ada, "--force"]);

@@ -47,7 +47,10 @@ fn paths_lie_below_the_roots_of_their_namespace_wherever_links_lead() {
         ("shop/in", "shop/link/out", "shop/link/out"),
     ] {
         let script = site.script(&copy(&path(from), &path(to)));
-        assert_eq!(site.refused(&ada, &["run", &script], DENIED), format!("{} lies outside the roots", path(outside)));
+        assert_eq!(
+            site.refused(&ada, &["run", &script], DENIED),
+            format!("{} is outside the allowed root directories", path(outside))
+        );
     }
     site.refused(
         &site.admin,
@@ -81,7 +84,7 @@ fn a_taskmanager_looks_again_where_a_link_leads_when_it_opens_a_file() {
     site.cluster.restart("tm-1");
     let shown = || site.json(&ada, &["job", "show", &job])["job"].clone();
     until("the job has failed", || shown()["state"] == "FAILED");
-    assert_eq!(shown()["failure"]["message"], format!("{file} lies outside the roots"));
+    assert_eq!(shown()["failure"]["message"], format!("{file} is outside the allowed root directories"));
     assert_eq!(rows_in(&site.file("shop/out")), "");
 }
 
@@ -104,14 +107,14 @@ fn a_taskmanager_looks_again_where_a_link_leads_when_it_restores_a_snapshot() {
     site.cluster.restart("tm-1");
     let shown = || site.json(&ada, &["job", "show", &job])["job"].clone();
     until("the job has failed", || shown()["state"] == "FAILED");
-    assert_eq!(shown()["failure"]["message"], format!("{saved} lies outside the roots"));
+    assert_eq!(shown()["failure"]["message"], format!("{saved} is outside the allowed root directories"));
 }
 
 #[test]
 fn without_roots_admins_alone_name_paths() {
     let site = with_files(&[]);
     let ada = site.token("ada", &["developer:shop"]);
-    let why = "naming a path in namespace shop, which has no roots, takes an admin";
+    let why = "using a path in namespace shop, which has no root directories, requires an admin";
     let script = site.script(&copy(&site.file("shop/in"), &site.file("shop/out")));
     assert_eq!(site.refused(&ada, &["run", &script], DENIED), why);
     site.ok(&site.admin, &["run", &script]);
@@ -215,7 +218,10 @@ fn a_secret_that_is_named_is_one_of_the_jobs_namespace_and_is_kept_nowhere() {
         ["secret:env:WEIR_SECRET_shop__other".to_owned(), format!("secret:file:{}", site.file("shop/registry"))]
     {
         let why = site.refused(&ada, &["run", &site.script(&script(&anywhere)), "--namespace", "bank"], DENIED);
-        assert_eq!(why, "naming a variable or a file in option 'avro-confluent.bearer-auth.token' takes an admin");
+        assert_eq!(
+            why,
+            "referencing a variable or a file in option 'avro-confluent.bearer-auth.token' requires an admin"
+        );
     }
     assert_eq!(site.files_with("sesame"), [""; 0]);
 }

@@ -36,22 +36,22 @@ fn a_job_reads_and_writes_its_streams_by_a_token_that_ends_with_it() {
     );
 
     let reads_others = site.script(&script.replace("test/out", "bank/out"));
-    let why = "stream test/in takes the role developer in namespace test";
+    let why = "stream test/in requires the role developer in namespace test";
     assert_eq!(site.refused(&eve, &["run", "-d", &reads_others], DENIED), why);
     let own = script.replace("test/", "bank/");
     let by_others_group =
         site.script(&own.replace("'bank/in'", "'bank/in', 'group' = 'totals', 'scan.startup.mode' = 'group'"));
-    assert_eq!(site.refused(&eve, &["run", "-d", &by_others_group], 14), "the name of reader group totals is taken");
+    assert_eq!(site.refused(&eve, &["run", "-d", &by_others_group], 14), "reader group name totals is already in use");
     assert_eq!(each(&site.json(&eve, &["stream", "list"]), "name"), ["bank/in"]);
     assert_eq!(site.refused(&eve, &["group", "describe", "totals"], NOT_FOUND), "reader group totals does not exist");
     assert_eq!(
         site.refused(&ada, &["group", "delete", "totals"], DENIED),
-        "changing the reader group of a job takes an admin"
+        "changing the reader group of a job requires an admin"
     );
 
     let open = || site.json(&ada, &["stream", "transactions", "list", "test/out"]);
     until("it has written a window", || open() != json!([]));
-    let why = "acting on the producers or transactions of a job takes an admin";
+    let why = "acting on the producers or transactions of a job requires an admin";
     let abort = ["stream", "transactions", "abort", "test/out", &text(&open()[0]["spec"]["id"]), "--force"];
     assert_eq!(site.refused(&bob, &abort, DENIED), why);
     assert_eq!(site.refused(&bob, &["stream", "append", "test/out", &input, "--producer", &job], DENIED), why);
@@ -62,10 +62,10 @@ fn a_job_reads_and_writes_its_streams_by_a_token_that_ends_with_it() {
     assert_eq!(fold(&written, "sensor"), tumble(&rows, "sensor", "at", "reading", 1000));
     until("the job's token has ended", || keyring(&site)["jobs"] == json!({}));
 
-    let others = "stream test/out belongs to ada: this takes its owner, or an admin";
+    let others = "stream test/out belongs to ada: only its owner or an admin may do this";
     assert_eq!(site.refused(&bob, &["stream", "delete", "test/out"], DENIED), others);
     assert_eq!(site.refused(&bob, &["stream", "truncate", "test/out", "--before", "0=1"], DENIED), others);
-    assert_eq!(site.refused(&ada, &["stream", "delete", "test/out", "--force"], DENIED), "force takes an admin");
+    assert_eq!(site.refused(&ada, &["stream", "delete", "test/out", "--force"], DENIED), "force requires an admin");
     site.ok(&ada, &["stream", "delete", "test/out"]);
     site.ok(&bob, &["stream", "create", "test/out"]);
     site.ok(&ada, &["stream", "create", "test/out", "--if-not-exists"]);

@@ -79,20 +79,20 @@ async fn a_flipped_bit_in_the_newest_checkpoint_sends_the_job_back_to_the_one_be
     assert_eq!((&shown["state"], &shown["verified"]["by"]), (&json!("DAMAGED"), &json!("restore")));
     assert_eq!(shown["verified"]["damage"]["code"], "CORRUPT");
     let people = cluster.weir(&["job", "show", &job]).stdout;
-    let line = format!("  {} was passed over: it is damaged: CORRUPT: ", text(second, "id"));
+    let line = format!("  {} was skipped: it is damaged: CORRUPT: ", text(second, "id"));
     assert!(people.contains(&line), "{people}");
     assert!(people.contains(&format!(" fell back to {} at ", text(first, "id"))), "{people}");
     let attempt = &fallback["attempt"];
     let summary =
         |of: &Value| text(&cluster.weir_json(&["snapshots", "explain", text(of, "id")]), "summary").to_owned();
-    let passed = format!("; attempt {attempt} of the job passed it over and fell back to {}", text(first, "id"));
+    let passed = format!("; attempt {attempt} of the job skipped it and fell back to {}", text(first, "id"));
     assert!(summary(second).ends_with(&passed), "{}", summary(second));
     let took =
         format!("; attempt {attempt} of the job fell back to it, because {} cannot be restored", text(second, "id"));
     assert!(summary(first).ends_with(&took), "{}", summary(first));
     let explained = cluster.weir_json(&["snapshots", "explain", text(first, "id")]);
     let timeline = explained["timeline"].as_array().expect("a timeline");
-    assert!(timeline.iter().any(|event| event["message"] == "the job falls back to it"), "{explained:#}");
+    assert!(timeline.iter().any(|event| event["message"] == "the job falls back to this snapshot"), "{explained:#}");
     assert_eq!(metric(&cluster, "jobmanager", "weir_job_fallbacks_total").await, Some(1.0));
     assert_eq!(metric(&cluster, "jobmanager", "weir_snapshots_condemned_total").await, Some(1.0));
 
@@ -142,7 +142,7 @@ async fn with_every_snapshot_damaged_the_job_fails_naming_all_of_them_instead_of
     job_in_state(&cluster, &job, JobState::Failed).await;
     let failure = cluster.weir_json(&["job", "show", &job])["job"]["failure"].clone();
     assert_eq!(failure["code"], "UNRESTORABLE", "{failure:#}");
-    assert_eq!(failure["message"], format!("job {job} has no snapshot left that it could go on from"));
+    assert_eq!(failure["message"], format!("job {job} has no snapshot left to resume from"));
     let (first, second) = (text(&taken[0], "id"), text(&taken[1], "id"));
     let detail = text(&failure, "detail");
     assert!(detail.starts_with(&format!("{second}: it is damaged: CORRUPT: ")), "{detail}");

@@ -132,7 +132,7 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_savepoint_ends_it_one_wa
         let snapshot = steps.outcome(step).await;
         assert_eq!(snapshot["state"], state, "{step}: {snapshot:#}");
         if state == "FAILED" {
-            let why = "the JobManager ended while the snapshot was in flight";
+            let why = "the JobManager stopped while the snapshot was in flight";
             assert_eq!(snapshot["failure"]["message"], why, "{step}");
         }
         steps.leaks_nothing(step, &snapshot).await;
@@ -225,7 +225,7 @@ async fn a_marker_that_cannot_be_written_keeps_a_recovered_snapshot_from_being_a
     let _not_there_yet = std::fs::remove_dir_all(&parent);
     std::fs::write(&parent, "a file").expect("a writable directory");
     steps.cluster.restart("jobmanager");
-    let unknown = "it is not known whether a snapshot that an earlier JobManager left is complete";
+    let unknown = "could not determine whether a snapshot left by an earlier JobManager is complete";
     usage::logged(&steps.cluster, &["jobmanager"], unknown).await;
     let waiting = listed_as(&steps.cluster, "IN_PROGRESS").await;
     assert_eq!(waiting["id"], snapshot["id"]);

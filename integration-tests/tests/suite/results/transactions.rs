@@ -120,7 +120,7 @@ fn lines_of_a_pipe_are_shown_when_it_falls_silent_and_not_only_when_it_ends() {
         assert_eq!((read.code, read.stdout.as_str()), (0, "{\"n\":1}\n{\"n\":2}\n"), "{}", read.stderr);
         drop(lines);
         let appended = appending.join().expect("no panic");
-        let expected = "2 records appended to test/tx, after 0 that were there\n";
+        let expected = "2 records appended to test/tx, after 0 appended earlier\n";
         assert_eq!((appended.code, appended.stdout.as_str()), (0, expected), "{}", appended.stderr);
     });
     // What comes before a line that cannot be appended is shown as well, and at once.

@@ -87,7 +87,7 @@ async fn snapshots_are_listed_filtered_sorted_and_annotated() {
         assert_eq!(ids(&cluster.weir_json(&arguments)), expected, "{filter:?}");
     }
     for (arguments, line) in [
-        (&["--state", "lost"][..], "error[INVALID_ARGUMENT]: \"lost\" is not a state of a snapshot"),
+        (&["--state", "lost"][..], "error[INVALID_ARGUMENT]: \"lost\" is not a snapshot state"),
         (&["--since", "yesterday"], "error[INVALID_ARGUMENT]: \"yesterday\" is neither a time nor a duration"),
         (&["--label", "env"], "error[INVALID_ARGUMENT]: \"env\" is not a label"),
     ] {
@@ -148,7 +148,7 @@ async fn deletion_names_who_needs_a_snapshot_and_what_was_deleted_is_remembered(
     let checkpoint = cluster.weir_json(&["checkpoint", &job]);
     let c = text(&checkpoint, "id");
     let retired = cluster.weir(&["snapshots", "delete", c]);
-    assert!(retired.stderr.contains("is a checkpoint: its job retires it"), "{}", retired.stderr);
+    assert!(retired.stderr.contains("is a checkpoint: its job deletes it automatically"), "{}", retired.stderr);
 
     let outside = cluster.path("outside");
     std::fs::create_dir(&outside).expect("a directory");
@@ -185,7 +185,7 @@ async fn deletion_names_who_needs_a_snapshot_and_what_was_deleted_is_remembered(
 
     cluster.weir_json(&["cancel", &job]);
     let last = cluster.weir(&["snapshots", "delete", b]);
-    let line = format!("error[FAILED_PRECONDITION]: snapshot {b} is the last completed one of job {job}");
+    let line = format!("error[FAILED_PRECONDITION]: snapshot {b} is the last completed snapshot of job {job}");
     assert_eq!(refusal(&last), (8, &*line));
     assert_eq!(cluster.weir(&["snapshots", "delete", b, "--force"]).code, 0);
     assert_eq!(ids(&cluster.weir_json(&["snapshots", "list", "--deleted"])), [a, b]);
@@ -254,7 +254,7 @@ async fn garbage_is_named_with_its_reason_and_only_what_is_this_clusters_goes() 
     };
     let young = cluster.weir_json(&["snapshots", "gc"]);
     let (kept, detail) = outcome(&young, &orphan).expect("the orphan");
-    assert!(kept == "kept" && detail.ends_with("less than 600 s"), "{young:#}");
+    assert!(kept == "kept" && detail.ends_with("the minimum age is 600 s"), "{young:#}");
 
     let dry = cluster.weir_json(&["snapshots", "gc", "--dry-run", "--older-than", "0s"]);
     assert_eq!(outcome(&dry, &orphan), Some(("found".to_owned(), String::new())));
@@ -269,7 +269,7 @@ async fn garbage_is_named_with_its_reason_and_only_what_is_this_clusters_goes() 
     let last = done.lines().last().expect("a summary");
     assert_eq!(last, "1 removed, 5 B");
     assert_eq!(cells(done.lines().next().expect("a header")), ["KIND", "NAME", "SIZE", "OUTCOME", "WHY"]);
-    assert!(done.contains("kept: files that are not a snapshot's are in it"), "{done}");
+    assert!(done.contains("kept: it contains files that are not part of a snapshot"), "{done}");
     assert!(notes.join("notes.txt").exists());
     assert!(!orphan.exists() && copy.exists() && foreign.exists() && directory.exists());
 }
@@ -284,7 +284,7 @@ async fn the_oldest_savepoints_make_room_when_that_is_wanted() {
     let refused = cluster.weir(&["savepoint", &job]);
     assert_eq!(refused.code, 12, "{}", refused.stderr);
     let taken = printed(&cluster, &["savepoint", &job, "--evict-oldest"]);
-    let gone = format!("savepoint {} (first) deleted to make room, ", text(&first, "id"));
+    let gone = format!("savepoint {} (first) deleted to free quota, ", text(&first, "id"));
     assert!(taken.starts_with(&gone), "{taken}");
     assert!(!Path::new(text(&first, "directory")).exists());
     let third = cluster.weir_json(&["snapshots", "list", "--savepoints", "--state", "completed", "-n", "1"]);

@@ -140,7 +140,7 @@ async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
     assert_eq!((deleted.code, deleted.stderr), (8, expected));
     let again = cluster.weir(&["run", "-d", "-s", id, "--claim-mode", "claim", &file]);
     let expected = format!(
-        "error[FAILED_PRECONDITION]: snapshot {id} is claimed already\n  detail: job {job} owns it\n  \
+        "error[FAILED_PRECONDITION]: snapshot {id} is already claimed\n  detail: job {job} owns it\n  \
          hint: Restore with --claim-mode no-claim, or from another snapshot.\n"
     );
     assert_eq!((again.code, again.stderr), (8, expected));
@@ -166,11 +166,11 @@ async fn a_claim_that_a_quota_leaves_no_room_for_is_refused_and_moves_nothing() 
     let (planned, refused) = (run("--plan"), run("-d"));
     let expected = "error[QUOTA_EXCEEDED]: owner:bob has reached its limit of savepoints
   detail: limit 0, used 0, requested 1
-  hint: Delete snapshots there, or restore with --claim-mode no-claim: then nothing moves.
+  hint: Delete snapshots at that quota level, or restore with --claim-mode no-claim, which transfers no quota usage.
 ";
     assert_eq!((planned.code, planned.stderr.as_str()), (12, expected));
     assert_eq!((refused.code, refused.stderr.as_str()), (12, expected));
-    assert!(planned.stdout.ends_with("\nThe restore would be refused.\n"), "{}", planned.stdout);
+    assert!(planned.stdout.ends_with("\nThe restore would be rejected.\n"), "{}", planned.stdout);
     assert_eq!((charged(&cluster, "owner:ann"), charged(&cluster, "owner:bob")), (before, (0, 0)));
     assert_eq!(holders(&cluster, id), [""; 0]);
 

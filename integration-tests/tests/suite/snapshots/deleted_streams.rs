@@ -52,7 +52,7 @@ async fn a_snapshot_of_a_deleted_stream_is_refused_with_that_reason_and_marked()
     let expected = format!(
         "error[UNRESTORABLE]: snapshot {id} is UNRESTORABLE and cannot be restored\n  \
          detail: stream test/in does not exist any more\n  \
-         hint: Restore another one: `weir snapshots list` shows them and how they are.\n"
+         hint: Restore another snapshot: `weir snapshots list` shows the snapshots and their states.\n"
     );
     assert_eq!((refused.code, &refused.stderr), (21, &expected));
     let planned = cluster.weir(&["run", "-s", id, "--plan", &script]);

@@ -143,6 +143,9 @@ async fn a_damaged_spill_file_that_only_a_savepoint_reads_restarts_the_job_from_
     assert_ne!(cluster.weir(&["savepoint", &job]).code, 0);
     runs_after(&cluster, &job, 1).await;
     let failure = &cluster.weir_json(&["job", "show", &job])["failures"][0]["error"];
-    assert!(failure["message"].as_str().expect("a message").ends_with("is not what was written there"), "{failure}");
+    assert!(
+        failure["message"].as_str().expect("a message").ends_with("differs from the data that was written"),
+        "{failure}"
+    );
     assert_eq!(cluster.weir_json(&["stop", &job])["rows"], KEYS);
 }

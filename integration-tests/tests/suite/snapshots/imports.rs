@@ -126,7 +126,7 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     append(&here, "test/in", &rows[..100]);
     assert_eq!(
         refusal(&here, &plan),
-        (8, "error[FAILED_PRECONDITION]: stream test/in is shorter than what was read of it".to_owned())
+        (8, "error[FAILED_PRECONDITION]: stream test/in ends before the snapshot's offset".to_owned())
     );
     append(&here, "test/in", &rows[100..]);
     let planned = here.weir(&plan);
@@ -140,7 +140,11 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     written.extend(read(&here, "test/out"));
     assert_eq!(fold(&written, "sensor"), tumble(&rows, "sensor", "at", "reading", 1000));
 
-    assert_eq!(refusal(&here, &["snapshots", "delete", id]).0, 8, "the last verified one of its job takes --force");
+    assert_eq!(
+        refusal(&here, &["snapshots", "delete", id]).0,
+        8,
+        "the last verified snapshot of its job takes --force"
+    );
     let deleted = here.weir_json(&["snapshots", "delete", "--force", id]);
     assert_eq!(deleted[0]["bytes_freed"], savepoint["bytes"]);
     assert!(!Path::new(directory).exists());
@@ -189,7 +193,7 @@ async fn what_is_no_whole_savepoint_is_refused_and_leaves_nothing() {
     assert_eq!(refusal(&cluster, &["snapshots", "import", directory, "--name", "a b"]).0, 2);
     let (id, cluster_id) = (text(&savepoint, "id"), serde_json::from_str::<Value>(&manifest).expect("JSON"));
     let cluster_id = text(&cluster_id["content"]["manifest"], "cluster").to_owned();
-    let line = format!("error[ALREADY_EXISTS]: savepoint {id} of cluster {cluster_id} is in the catalogue already");
+    let line = format!("error[ALREADY_EXISTS]: savepoint {id} of cluster {cluster_id} is already in the catalogue");
     assert_eq!(import(directory), (7, line));
     let snapshots = cluster.weir_json(&["snapshots", "list"]);
     assert_eq!(snapshots.as_array().map(Vec::len), Some(1), "{snapshots:#}");

@@ -144,8 +144,8 @@ async fn verification_tells_what_is_damaged_missing_or_foreign() {
     std::fs::write(Path::new(&copy).join("notes.txt"), "mine").expect("a file");
     let whole = ok(cluster.weir(&["snapshots", "verify", &copy]));
     let id = text(&savepoint["id"]);
-    assert!(whole.starts_with(&format!("savepoint {id}: 1 of 1 file whole, 1 blocks, 2 rows, ")), "{whole}");
-    assert!(whole.ends_with("\nno part of it, and left alone: notes.txt\n"), "{whole}");
+    assert!(whole.starts_with(&format!("savepoint {id}: 1 of 1 file intact, 1 blocks, 2 rows, ")), "{whole}");
+    assert!(whole.ends_with("\nignored, not part of the snapshot: notes.txt\n"), "{whole}");
 
     let files = cluster.weir_json(&["snapshots", "query", &copy, "SELECT path FROM snapshot.files"]);
     let file = text(&files[0]["path"]);

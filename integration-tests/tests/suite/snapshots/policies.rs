@@ -95,10 +95,10 @@ async fn policies_are_shown_as_they_were_set_and_nonsense_is_refused() {
         (
             &["set", "owner:ann", "--keep-last", "1"][..],
             2,
-            "error[INVALID_ARGUMENT]: there are no policies for owner:ann",
+            "error[INVALID_ARGUMENT]: policies cannot be set for owner:ann",
         ),
         (&["set", "everything", "--keep-last", "1"], 2, "error[INVALID_ARGUMENT]: \"everything\" is not a quota level"),
-        (&["set", "namespace:a"], 2, "error[INVALID_ARGUMENT]: a policy without any rule does nothing"),
+        (&["set", "namespace:a"], 2, "error[INVALID_ARGUMENT]: a policy requires at least one rule"),
         (
             &["set", "namespace:a", "--cron", "nightly"],
             2,

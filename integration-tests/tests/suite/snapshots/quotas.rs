@@ -111,7 +111,7 @@ async fn a_cancelled_savepoint_leaves_nothing_and_its_job_goes_on() {
     let cancelled = cluster.weir(&["snapshots", "cancel", id]);
     assert_eq!(
         (cancelled.code, cancelled.stdout),
-        (0, format!("savepoint {id} is being given up\n")),
+        (0, format!("savepoint {id} is being cancelled\n")),
         "{}",
         cancelled.stderr
     );

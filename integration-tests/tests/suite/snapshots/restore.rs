@@ -176,9 +176,9 @@ async fn state_that_maps_to_nothing_is_refused_unless_allowed() {
     let dropped = &shown["dropped"][0];
     let operators = shown["operators"].as_array().expect("operators");
     let expected = format!(
-        "error[FAILED_PRECONDITION]: snapshot {id} holds state that no operator of the script takes
-  detail: without an operator: {} ({}); the script's operators: {} ({}), {} ({})
-  hint: Restore the script that the snapshot was taken of, or drop that state with --allow-non-restored-state.
+        "error[FAILED_PRECONDITION]: snapshot {id} holds state that matches no operator of the script
+  detail: unmatched state: {} ({}); the script's operators: {} ({}), {} ({})
+  hint: Use the script that produced the snapshot, or drop that state with --allow-non-restored-state.
 ",
         text(dropped, "uid"),
         text(dropped, "name"),
@@ -190,7 +190,7 @@ async fn state_that_maps_to_nothing_is_refused_unless_allowed() {
     assert_eq!(refused.stderr.split_whitespace().collect::<Vec<_>>(), expected.split_whitespace().collect::<Vec<_>>());
     assert_eq!((&dropped["rows"], &dropped["splits"]), (&savepoint["rows"], &json!(0)));
     let people = plan(&cluster, id, &longer, &[]);
-    assert!(people.stdout.ends_with("\nThe restore would be refused.\n"), "{}", people.stdout);
+    assert!(people.stdout.ends_with("\nThe restore would be rejected.\n"), "{}", people.stdout);
     let (allowed, ran) = plan_json(&cluster, id, &longer, &["-n"]);
     assert_eq!((ran.code, &allowed["dropped"]), (0, &shown["dropped"]));
     assert_eq!(allowed["operators"][1]["start"], "empty");
@@ -215,7 +215,7 @@ async fn a_key_of_another_type_is_refused_naming_the_column() {
         shown["operators"][1]["tables"][0]["changes"],
         json!([{"change": "retyped", "column": "sensor", "from": "STRING", "to": "BIGINT"}])
     );
-    assert!(ran.stderr.contains("column sensor of its table groups was STRING and is BIGINT"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("column sensor of its table groups changed from STRING to BIGINT"), "{}", ran.stderr);
     let file = cluster.write("job.sql", &retyped);
     let refused = cluster.weir(&["run", "-d", "-s", id, &file]);
     assert_eq!((refused.code, refused.stderr), (8, ran.stderr));
@@ -276,7 +276,7 @@ async fn a_truncated_source_is_refused_with_how_much_is_gone() {
     );
     let detail = format!("partition 0 begins at {head}, the snapshot is at {offset}: {lost} records are gone");
     assert!(lost > 0 && ran.stderr.contains(&detail), "{}", ran.stderr);
-    assert!(ran.stderr.starts_with("error[OFFSET_TRUNCATED]: stream test/in no longer holds what was not read yet\n"));
+    assert!(ran.stderr.starts_with("error[OFFSET_TRUNCATED]: unread records of stream test/in have been truncated\n"));
     let file = cluster.write("job.sql", &totals_script("1 h"));
     assert_eq!(cluster.weir(&["run", "-d", "-s", &copy, &file]).code, 10);
 }

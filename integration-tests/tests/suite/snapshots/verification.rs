@@ -39,7 +39,7 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
         let here = cluster.weir(&["snapshots", "verify", directory]);
         assert_eq!(outcome(&there), outcome(&here));
         assert_eq!((there.code, there.stderr.as_str()), (0, ""));
-        let first = format!("{} {id}: 2 of 2 files whole, ", text(snapshot, "kind"));
+        let first = format!("{} {id}: 2 of 2 files intact, ", text(snapshot, "kind"));
         assert!(there.stdout.starts_with(&first), "{}", there.stdout);
         let json = cluster.weir_json(&["snapshots", "verify", id]);
         assert_eq!(json, cluster.weir_json(&["snapshots", "verify", directory]));
@@ -51,7 +51,7 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
     assert!(at >= savepoint["ended_at_ms"].as_u64().expect("a time"));
     assert_eq!(verified, json!({"at_ms": at, "by": "request", "findings": 0, "damage": null}));
     let shown = cluster.weir(&["snapshots", "show", id]).stdout;
-    assert!(shown.lines().any(|line| line.starts_with("Verified ") && line.ends_with(": whole")), "{shown}");
+    assert!(shown.lines().any(|line| line.starts_with("Verified ") && line.ends_with(": intact")), "{shown}");
     cluster.kill("jobmanager");
     cluster.restart("jobmanager");
     assert_eq!(cluster.weir_json(&["snapshots", "show", id])["verified"], verified);
@@ -61,7 +61,7 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
     let newer = cluster.weir_json(&["stop", &job]);
     let refused = cluster.weir(&["snapshots", "delete", id]);
     assert_eq!(refused.code, 8, "{}", refused.stderr);
-    let line = format!("error[FAILED_PRECONDITION]: snapshot {id} is the last verified one of job {job}");
+    let line = format!("error[FAILED_PRECONDITION]: snapshot {id} is the last verified snapshot of job {job}");
     assert_eq!(refused.stderr.lines().next(), Some(line.as_str()));
     cluster.weir_json(&["snapshots", "verify", text(&newer, "id")]);
     assert_eq!(cluster.weir(&["snapshots", "delete", id]).code, 0, "another one is verified now");

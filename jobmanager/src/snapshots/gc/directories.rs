@@ -74,7 +74,7 @@ pub(super) fn look(cluster: &ClusterId, snapshot: &SnapshotId, known: bool, path
         Ok(_) => None,
         Err(error) if error.code == Code::Corrupt || error.code == Code::Unsupported => Some(error.to_string()),
         Err(_) if known => None,
-        Err(_) => Some("it has no manifest, and its name bears the id of no job of this cluster".to_owned()),
+        Err(_) => Some("it has no manifest, and its name matches no job id of this cluster".to_owned()),
     };
     let unchanged = SystemTime::now().duration_since(changed).unwrap_or_default();
     Ok(Look { bytes, unchanged, foreign })

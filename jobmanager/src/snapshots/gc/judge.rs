@@ -105,11 +105,13 @@ impl Garbage {
         match self {
             Garbage::Group(_, job) => format!("its job {job} has ended"),
             Garbage::GroupCheckpoint(_, _, snapshot, GroupCheckpointState::Outstanding) => {
-                format!("snapshot {snapshot} is not under way")
+                format!("snapshot {snapshot} is not in progress")
             }
-            Garbage::GroupCheckpoint(_, _, snapshot, _) => format!("no checkpoint {snapshot} is under way or complete"),
+            Garbage::GroupCheckpoint(_, _, snapshot, _) => {
+                format!("no checkpoint {snapshot} is in progress or complete")
+            }
             Garbage::Pin(_, holder) if SnapshotId::new(holder.as_str()).is_ok() && holder.as_str().contains('-') => {
-                format!("snapshot {holder} is not under way or complete")
+                format!("snapshot {holder} is not in progress or complete")
             }
             Garbage::Pin(_, holder) => format!("job {holder} has ended"),
             Garbage::Checkpoint(snapshot, _) | Garbage::Savepoint(snapshot, _) => {

@@ -37,7 +37,7 @@ const SETTLE: Duration = Duration::from_millis(500);
 const OLDER_THAN: Duration = Duration::from_secs(600);
 
 /// Why a directory is there even after its files were removed.
-const OTHER_FILES: &str = "files that are not a snapshot's are in it";
+const OTHER_FILES: &str = "it contains files that are not part of a snapshot";
 
 /// Looks for garbage and removes it.
 pub(crate) struct Collector {
@@ -85,7 +85,7 @@ impl Collector {
         let (garbage, _) = self.look().await?;
         for garbage in garbage.into_iter().filter(|garbage| !matches!(garbage, Garbage::Savepoint(..))) {
             match self.remove(&garbage).await {
-                Ok(true) => tracing::info!(%garbage, reason = garbage.reason(), "removed what nobody needs any more"),
+                Ok(true) => tracing::info!(%garbage, reason = garbage.reason(), "removed by garbage collection"),
                 Ok(false) => {}
                 Err(error) if error.code == Code::NotFound => {}
                 Err(error) => return Err(error),
@@ -165,13 +165,14 @@ impl Collector {
             if let Some(entry) = failed
                 && !directories::has_remains(&entry)?
             {
-                return Err(Error::not_found("a failed savepoint has left nothing"));
+                return Err(Error::not_found("the failed savepoint left no files"));
             }
             directories::look(&cluster, &snapshot, ours, &path)
         });
         let look = look.await?;
-        let young = (look.unchanged < older_than)
-            .then(|| format!("it changed {} s ago, less than {} s", look.unchanged.as_secs(), older_than.as_secs()));
+        let young = (look.unchanged < older_than).then(|| {
+            format!("it changed {} s ago; the minimum age is {} s", look.unchanged.as_secs(), older_than.as_secs())
+        });
         Ok((Some(look.bytes), look.foreign.or(young)))
     }
 

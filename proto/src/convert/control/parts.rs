@@ -94,15 +94,17 @@ impl Begun {
         let Some(pb::Part { data, left }) = message.carried() else { return Ok(Some(message)) };
         let bytes = left.saturating_add((self.0.len() + data.len()) as u64);
         if bytes > MESSAGE_BYTES_MAX {
-            let error = Error::new(Code::ResourceExhausted, format!("a message has {bytes} bytes"));
-            return Err(error.with_detail(format!("the largest that is taken has {MESSAGE_BYTES_MAX}")));
+            let error = Error::new(Code::ResourceExhausted, format!("a message of {bytes} bytes is too large"));
+            return Err(error.with_detail(format!("the limit is {MESSAGE_BYTES_MAX} bytes")));
         }
         self.0.extend_from_slice(&data);
         if left > 0 {
             return Ok(None);
         }
         let whole = M::decode(std::mem::take(&mut self.0).freeze());
-        whole.map(Some).map_err(|error| Error::invalid("parts make no message").with_detail(error.to_string()))
+        whole.map(Some).map_err(|error| {
+            Error::invalid("the reassembled parts are not a valid message").with_detail(error.to_string())
+        })
     }
 }
 

@@ -43,7 +43,7 @@ impl TryFrom<pb::LookupJoin> for LookupJoinSpec {
             table_columns,
         } = spec;
         if input_keys.len() != table_keys.len() {
-            return Err(Error::invalid("a lookup join compares columns with none"));
+            return Err(Error::invalid("the two sides of a lookup join have different numbers of key columns"));
         }
         Ok(Self {
             table: required(table, "lookup table")?.try_into()?,

@@ -67,7 +67,7 @@ impl TryFrom<pb::Join> for JoinSpec {
             Some(Bounds::Window(ends)) => Some(TimeBounds::Window { ends: of(ends) }),
             Some(Bounds::Version(times)) => Some(TimeBounds::Version { times: of(times) }),
             Some(Bounds::Until(pb::JoinUntil { times, left_wait_ms, right_wait_ms })) => Some(TimeBounds::Until {
-                times: of(required(times, "times of a join's rows")?),
+                times: of(required(times, "a join's time columns")?),
                 waits_ms: [left_wait_ms, right_wait_ms],
             }),
         };

@@ -75,7 +75,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             state_ttls,
         } = options;
         let checkpoint_retention = pb::CheckpointRetention::try_from(checkpoint_retention)
-            .map_err(|_| Error::invalid("the job keeps checkpoints in a way that is not known here"))?;
+            .map_err(|_| Error::invalid("the job has an unknown checkpoint retention mode"))?;
         Ok(Self {
             parallelism: Parallelism::new(parallelism)?,
             parallelism_min: parallelism_min.map(Parallelism::new).transpose()?,

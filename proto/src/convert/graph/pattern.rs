@@ -32,7 +32,7 @@ impl TryFrom<pb::Pattern> for PatternSpec {
 
     fn try_from(spec: pb::Pattern) -> Result<Self> {
         let pb::Pattern { keys, order, time, variables, skip, within_ms, values } = spec;
-        let skip = match required(skip, "where the search for a pattern goes on")? {
+        let skip = match required(skip, "a pattern's AFTER MATCH SKIP strategy")? {
             pb::pattern::Skip::PastLastRow(pb::Unit {}) => SkipTo::PastLastRow,
             pb::pattern::Skip::ToNextRow(pb::Unit {}) => SkipTo::NextRow,
             pb::pattern::Skip::ToFirst(variable) => SkipTo::First(variable as usize),

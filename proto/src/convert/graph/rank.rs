@@ -39,7 +39,7 @@ impl TryFrom<pb::RowChanges> for RowChanges {
 
     fn try_from(changes: pb::RowChanges) -> Result<Self> {
         let pb::RowChanges { changes } = changes;
-        Ok(match required(changes, "what an input changes")? {
+        Ok(match required(changes, "an input's changelog mode")? {
             pb::row_changes::Changes::Inserts(pb::Unit {}) => Self::Inserts,
             pb::row_changes::Changes::Retracts(pb::Unit {}) => Self::Retracts,
             pb::row_changes::Changes::Upserts(pb::HashKeys { keys }) => Self::Upserts(indices(keys)),
@@ -134,7 +134,7 @@ impl TryFrom<pb::Over> for OverSpec {
             pb::over::Frame::Range(pb::Preceding { preceding }) => Frame::Range { preceding },
             pb::over::Frame::Between(pb::Between { rows, start, end }) => Frame::Between { rows, start, end },
         };
-        let mode = match required(mode, "when aggregates over rows are emitted")? {
+        let mode = match required(mode, "an OVER aggregation's mode")? {
             pb::over::Mode::EventTime(pb::Unit {}) => OverMode::EventTime,
             pb::over::Mode::ProcessingTime(pb::Unit {}) => OverMode::ProcessingTime,
             pb::over::Mode::Updates(pb::OverUpdates { input, update_before }) => {

@@ -300,7 +300,7 @@ fn refusal(change: impl FnOnce(&mut pb::JobGraph)) -> String {
 
 #[test]
 fn a_damaged_graph_is_refused_with_the_reason() {
-    assert_eq!(refusal(|wire| wire.version = 2), "UNSUPPORTED: job graph of encoding version 2");
+    assert_eq!(refusal(|wire| wire.version = 2), "UNSUPPORTED: unsupported job graph encoding version 2");
     assert_eq!(refusal(|wire| wire.options = None), "INVALID_ARGUMENT: job graph without options");
     assert_eq!(refusal(|wire| wire.edges[0].output = 9), "INVALID_ARGUMENT: job graph with an unknown output");
     assert_eq!(refusal(|wire| wire.edges[0].exchange = None), "INVALID_ARGUMENT: job graph without exchange");

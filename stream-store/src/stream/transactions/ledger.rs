@@ -90,7 +90,7 @@ impl Ledger {
         let found = self.known.iter_mut().find(|transaction| transaction.spec.id == *id);
         found.ok_or_else(|| {
             Error::not_found(format!("transaction {id} is not known"))
-                .with_detail("It was never begun, or it ended and that was acknowledged.")
+                .with_detail("It was never started, or it has ended and its outcome was acknowledged.")
         })
     }
 
@@ -103,7 +103,7 @@ impl Ledger {
     pub(crate) fn begin(&mut self, spec: TransactionSpec, now: Millis) -> Result<(TransactionNumber, Step)> {
         if !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&spec.lease_ms) {
             return Err(Error::invalid(format!("a transaction cannot have a lease of {} ms", spec.lease_ms))
-                .with_hint("Choose one second to seven days."));
+                .with_hint("Choose a lease between one second and seven days."));
         }
         let deadline = Some(now.plus(spec.lease_ms));
         if let Some(known) = self.known.iter_mut().find(|known| known.spec.id == spec.id) {
@@ -112,15 +112,19 @@ impl Ledger {
                 known.deadline = deadline;
                 return Ok((known.number, Step::Same));
             }
-            let what = format!("transaction {} exists already and is {}", spec.id, known.state);
+            let what = format!("transaction {} already exists and is {}", spec.id, known.state);
             return Err(Error::new(Code::AlreadyExists, what)
-                .with_detail(format!("it is of producer {}, epoch {}", known.spec.producer, known.spec.epoch)));
+                .with_detail(format!("it belongs to producer {}, epoch {}", known.spec.producer, known.spec.epoch)));
         }
         let positions = self.positions().count().min(POSITIONS_MAX);
         if self.known.len() - positions >= TRANSACTIONS_MAX {
-            let what = format!("the stream has {TRANSACTIONS_MAX} transactions that are not over");
-            return Err(Error::new(Code::ResourceExhausted, what)
-                .with_hint("`weir stream transactions list` shows them; prepared ones wait for a decision."));
+            let what = format!(
+                "the stream has reached the limit of {TRANSACTIONS_MAX} pending or unacknowledged transactions"
+            );
+            return Err(Error::new(Code::ResourceExhausted, what).with_hint(
+                "`weir stream transactions list` shows them; prepared transactions are waiting to be \
+                     committed or aborted.",
+            ));
         }
         let number = self.next;
         self.next = number.next();
@@ -204,7 +208,7 @@ impl Ledger {
             }
             TransactionState::Aborted { .. } => Ok((Some(number), Step::Same)),
             TransactionState::Committed => {
-                Err(Error::new(Code::FailedPrecondition, format!("transaction {id} is committed already")))
+                Err(Error::new(Code::FailedPrecondition, format!("transaction {id} is already committed")))
             }
         }
     }
@@ -335,10 +339,12 @@ pub(crate) fn not_open(known: &Transaction) -> Error {
             Error::new(Code::FailedPrecondition, format!("transaction {id} was aborted: {reason}"))
         }
         TransactionState::Open => {
-            let what = format!("transaction {id} is being prepared and takes no more records");
+            let what = format!("transaction {id} is being prepared and accepts no more records");
             Error::new(Code::FailedPrecondition, what)
         }
-        state => Error::new(Code::FailedPrecondition, format!("transaction {id} is {state} and takes no more records")),
+        state => {
+            Error::new(Code::FailedPrecondition, format!("transaction {id} is {state} and accepts no more records"))
+        }
     }
 }
 

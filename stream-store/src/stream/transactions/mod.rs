@@ -56,7 +56,7 @@ impl Transactions {
             Some(bytes) => {
                 let LedgerFile { version, ledger } = from_json(&path, &bytes)?;
                 if version != VERSION || !ledger.is_sound() {
-                    return Err(corrupt(&path, 0, "the file is of a version unknown to this build, or damaged"));
+                    return Err(corrupt(&path, 0, "the file is damaged, or has a version unknown to this build"));
                 }
                 ledger
             }
@@ -76,8 +76,8 @@ impl Transactions {
             return Err(Error::not_found(format!("transaction number {number} is not known")));
         };
         if known.spec.producer != stamp.producer || known.spec.epoch != stamp.epoch {
-            return Err(Error::fenced(format!("transaction {} is of another producer", known.spec.id))
-                .with_detail(format!("it is of {}, epoch {}", known.spec.producer, known.spec.epoch)));
+            return Err(Error::fenced(format!("transaction {} belongs to another producer", known.spec.id))
+                .with_detail(format!("it belongs to {}, epoch {}", known.spec.producer, known.spec.epoch)));
         }
         if !known.takes_records() {
             return Err(not_open(known));

@@ -69,7 +69,8 @@ impl StreamState {
                 return Err(Error::new(Code::FailedPrecondition, format!("records of transaction {id} are missing"))
                     .with_detail(format!("in partition {partition} they end at {found} instead of {end}"))
                     .with_hint(
-                        "The machine lost what durability 'os' had not synced yet. Abort it and write it again.",
+                        "The machine lost records that were not yet synced (durability 'os'). Abort the \
+                         transaction and write it again.",
                     ));
             }
         }
@@ -120,7 +121,7 @@ impl StreamState {
         let done = FamilyDecided { committed: decided.committed.len() as u64, aborted: decided.aborted.len() as u64 };
         if done != FamilyDecided::default() {
             let FamilyDecided { committed, aborted } = done;
-            info!(stream = %self.name, %family, committed, aborted, "transactions of a family decided");
+            info!(stream = %self.name, %family, committed, aborted, "committed or aborted the transactions of a producer family");
             failpoint::reach("store.decided");
         }
         let committed = self.mark(decided.committed, true, now);
@@ -129,7 +130,7 @@ impl StreamState {
             && let Err(error) = self.acknowledge_transactions(&decided.outcomes, now)
         {
             // They are committed all the same, and remembered until the next decision.
-            warn!(stream = %self.name, %family, %error, "outcomes of transactions are not in every partition yet");
+            warn!(stream = %self.name, %family, %error, "transaction outcomes have not been written to every partition yet");
         }
         Ok(done)
     }
@@ -164,7 +165,7 @@ impl StreamState {
         if is_marked || !known.state.is_decided() {
             return Ok(());
         }
-        let what = format!("the outcome of transaction {} is not in every partition yet", known.spec.id);
+        let what = format!("the outcome of transaction {} has not been written to every partition yet", known.spec.id);
         Err(Error::new(Code::FailedPrecondition, what)
             .with_hint("A partition of the stream is damaged: repair it first."))
     }
@@ -211,7 +212,7 @@ impl StreamState {
         if outdated.is_empty() {
             return Ok(());
         }
-        info!(stream = %self.name, transactions = ?names(&outdated), "positions of producers forgotten");
+        info!(stream = %self.name, transactions = ?names(&outdated), "evicted old producer positions");
         self.acknowledge_transactions(&outdated, now)
     }
 

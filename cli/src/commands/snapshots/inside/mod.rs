@@ -42,8 +42,8 @@ async fn directory(global: &Global, snapshot: Named) -> Result<String> {
 fn looked_up(error: Error) -> Error {
     match error.code {
         Code::Unavailable => error.with_hint(
-            "Snapshots named by id are looked up at a JobManager: name one with --jobmanager HOST:PORT, or give the \
-             snapshot's directory.",
+            "Looking up a snapshot by id requires a JobManager: specify one with --jobmanager HOST:PORT, or \
+             give the snapshot's directory.",
         ),
         _ => error,
     }
@@ -115,8 +115,8 @@ pub(super) async fn export(global: &Global, args: ExportArgs) -> Result<()> {
 }
 
 fn one_table(found: usize) -> Error {
-    Error::invalid(format!("{found} tables do not go into one file"))
-        .with_hint("Choose one with --table, or give a directory that exists as --output.")
+    Error::invalid(format!("cannot write {found} tables to one file"))
+        .with_hint("Choose one with --table, or give an existing directory as --output.")
 }
 
 /// `weir snapshots verify`: a directory is read here, a snapshot of the catalogue by the JobManager, which enters there
@@ -153,7 +153,7 @@ async fn verify_there(global: &Global, snapshot: Named) -> Result<(String, Repor
         .await
         .map_err(looked_up)?;
     let report = serde_json::from_str(&reply.report)
-        .map_err(|error| Error::internal("the JobManager's report does not read").with_detail(error.to_string()))?;
+        .map_err(|error| Error::internal("could not decode the JobManager's report").with_detail(error.to_string()))?;
     Ok((reply.directory, report))
 }
 

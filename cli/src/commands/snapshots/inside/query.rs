@@ -22,7 +22,7 @@ pub(in crate::commands::snapshots) async fn query(global: &Global, args: QueryAr
     for other in others {
         let Some((place, name)) = other.rsplit_once('=') else {
             return Err(Error::invalid(format!("{other:?} does not name a snapshot"))
-                .with_hint("Write --and SNAPSHOT=NAME: id or directory, then the name that it has in the query."));
+                .with_hint("Write --and SNAPSHOT=NAME: the snapshot's id or directory, then its name in the query."));
         };
         let other = SnapshotArgs { snapshot: place.to_owned(), namespace: namespace.clone() };
         further.push((name.to_owned(), open(global, named(global, other)?).await?));

@@ -171,7 +171,7 @@ pub(super) fn verification(report: &Report) -> String {
     let manifest = &report.manifest;
     let files = manifest.totals().files;
     let mut text = format!(
-        "{} {}: {} of {} whole, {} blocks, {} rows, {} read\n",
+        "{} {}: {} of {} intact, {} blocks, {} rows, {} read\n",
         manifest.kind,
         manifest.snapshot,
         report.files_whole,
@@ -191,7 +191,7 @@ pub(super) fn verification(report: &Report) -> String {
         }
     }
     if !report.foreign.is_empty() {
-        text += &format!("\nno part of it, and left alone: {}\n", report.foreign.join(", "));
+        text += &format!("\nignored, not part of the snapshot: {}\n", report.foreign.join(", "));
     }
     text
 }

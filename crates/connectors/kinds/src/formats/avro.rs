@@ -8,11 +8,15 @@ use super::changes::{ASSUME_COMPLETE_ROWS, DEBEZIUM_METADATA, IGNORE_TRUNCATE, P
 const LEGACY_TIMES: OptionSpec = OptionSpec::optional(
     "avro.timestamp_mapping.legacy",
     OptionKind::Boolean,
-    "`false`: TIMESTAMP is a local-timestamp of Avro, and not a timestamp as TIMESTAMP_LTZ is; default true, as in Flink",
+    "`false`: TIMESTAMP maps to Avro's local-timestamp, and only TIMESTAMP_LTZ to timestamp; default true, as \
+     in Flink",
 );
 
-const AVRO_FAST_READ: OptionSpec =
-    OptionSpec::optional("avro.open.fastread", OptionKind::Boolean, "taken for Flink's sake: there is one reader");
+const AVRO_FAST_READ: OptionSpec = OptionSpec::optional(
+    "avro.open.fastread",
+    OptionKind::Boolean,
+    "accepted for Flink compatibility: there is only one reader",
+);
 
 const AVRO_ON_ERROR: OptionSpec = OptionSpec::optional("avro.ignore-parse-errors", OptionKind::Boolean, ON_ERROR);
 
@@ -25,7 +29,7 @@ pub static AVRO: Format = Format {
             OptionSpec::optional(
                 "avro.encoding",
                 OptionKind::Choice(&["binary", "json"]),
-                "how records are written; default binary",
+                "the encoding of records; default binary",
             ),
             LEGACY_TIMES,
             AVRO_ON_ERROR,
@@ -41,7 +45,7 @@ pub static AVRO_FILES: Format = Format::new(
         OptionSpec::optional(
             "avro.codec",
             OptionKind::Choice(&["null", "deflate", "snappy", "bzip2", "zstandard"]),
-            "sink: how blocks are packed; all are read; default snappy",
+            "sink: the compression codec of blocks; sources read all of these; default snappy",
         ),
         LEGACY_TIMES,
         AVRO_ON_ERROR,
@@ -56,7 +60,7 @@ macro_rules! registry_options {
             OptionSpec::optional(
                 concat!($format, ".url"),
                 OptionKind::Text,
-                "the schema registry, http://… or https://…; several addresses of it with commas",
+                "the schema registry, http://… or https://…; separate several URLs with commas",
             ),
             OptionSpec::optional(
                 concat!($format, ".subject"),
@@ -66,29 +70,30 @@ macro_rules! registry_options {
             OptionSpec::optional(
                 concat!($format, ".schema"),
                 OptionKind::Text,
-                "a schema to write, or to read older records by: with defaults, and aliases for fields that were renamed; default that of the table",
+                "the writer schema, or the reader schema for older records, with defaults and aliases for \
+                 renamed fields; default derived from the table",
             ),
             OptionSpec::optional(
                 concat!($format, ".auto.register.schemas"),
                 OptionKind::Boolean,
                 "sink: `false`: the schema must be registered already; default true",
             ),
-            OptionSpec::optional(concat!($format, ".basic-auth.credentials-source"), OptionKind::Text, "for Flink's sake: USER_INFO"),
+            OptionSpec::optional(concat!($format, ".basic-auth.credentials-source"), OptionKind::Text, "accepted for Flink compatibility: USER_INFO"),
             OptionSpec::secret(concat!($format, ".basic-auth.user-info"), "`name:password` for the registry"),
-            OptionSpec::optional(concat!($format, ".bearer-auth.credentials-source"), OptionKind::Text, "for Flink's sake: STATIC_TOKEN"),
+            OptionSpec::optional(concat!($format, ".bearer-auth.credentials-source"), OptionKind::Text, "accepted for Flink compatibility: STATIC_TOKEN"),
             OptionSpec::secret(concat!($format, ".bearer-auth.token"), "a token for the registry"),
             OptionSpec::optional(
                 concat!($format, ".ssl.truststore.location"),
                 OptionKind::Text,
-                "the certificates to trust, a file of PEM; default those of the system",
+                "a PEM file with the certificates to trust; default those of the system",
             ),
-            OptionSpec::secret(concat!($format, ".ssl.truststore.password"), "for Flink's sake: PEM has none"),
+            OptionSpec::secret(concat!($format, ".ssl.truststore.password"), "accepted for Flink compatibility: PEM needs no password"),
             OptionSpec::optional(
                 concat!($format, ".ssl.keystore.location"),
                 OptionKind::Text,
-                "the certificate and key to log in with, a file of PEM",
+                "a PEM file with the client certificate and key",
             ),
-            OptionSpec::secret(concat!($format, ".ssl.keystore.password"), "for Flink's sake: PEM has none"),
+            OptionSpec::secret(concat!($format, ".ssl.keystore.password"), "accepted for Flink compatibility: PEM needs no password"),
             OptionSpec::secret(concat!($format, ".properties.basic.auth.user.info"), "as `basic-auth.user-info`"),
             OptionSpec::secret(concat!($format, ".properties.bearer.auth.token"), "as `bearer-auth.token`"),
             OptionSpec::secret(
@@ -98,7 +103,7 @@ macro_rules! registry_options {
             OptionSpec::optional(
                 concat!($format, ".properties.#"),
                 OptionKind::Text,
-                "the same under the names of Confluent's client, such as `basic.auth.user.info`",
+                "the same options under their Confluent client names, such as `basic.auth.user.info`",
             ),
             OptionSpec::optional(concat!($format, ".schema-registry.url"), OptionKind::Text, "an older name of `url`"),
             OptionSpec::optional(concat!($format, ".schema-registry.subject"), OptionKind::Text, "an older name of `subject`"),
@@ -106,7 +111,7 @@ macro_rules! registry_options {
             OptionSpec::optional(
                 concat!($format, ".timestamp_mapping.legacy"),
                 OptionKind::Boolean,
-                "sink: as 'avro.timestamp_mapping.legacy'",
+                "sink: the same as 'avro.timestamp_mapping.legacy'",
             ),
             OptionSpec::optional(concat!($format, ".ignore-parse-errors"), OptionKind::Boolean, ON_ERROR),
             $($own,)*

@@ -59,14 +59,14 @@ pub static DEBEZIUM: Format = change_format!(
         OptionSpec::optional(
             DEBEZIUM_SCHEMA,
             OptionKind::Boolean,
-            "source: each event is in the field payload, beside its schema; default false",
+            "source: each event is wrapped in the field payload, next to its schema; default false",
         ),
         OptionSpec::optional("debezium-json.unavailable-value-placeholder", OptionKind::Text, PLACEHOLDER),
         OptionSpec::optional("json.ignore-parse-errors", OptionKind::Boolean, ON_ERROR),
         OptionSpec::optional(
             "json.timestamp-format.standard",
             OptionKind::Choice(&["SQL", "ISO-8601"]),
-            "as that of `debezium-json`",
+            "the same as for `debezium-json`",
         ),
     ]
 );

@@ -25,34 +25,34 @@ static DATAGEN: Descriptor =
     Descriptor { source: true, projection_push_down: true, ..Descriptor::new("datagen", OPTIONS, &[]) };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows a second over all splits; default 10000"),
-    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default: without end, unless a column is a sequence"),
+    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000"),
+    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded, unless a column is a sequence"),
     OptionSpec::optional(
         "splits",
         OptionKind::Integer,
-        "shares of the rows, fixed at job creation; default the parallelism",
+        "number of splits, fixed at job creation; default the parallelism",
     ),
     OptionSpec::optional("fields.#.kind", OptionKind::Choice(&["random", "sequence"]), "default random"),
     OptionSpec::optional(
         "fields.#.min",
         OptionKind::Text,
-        "smallest random number; default that of the type, or 0 of a fraction",
+        "minimum random number; default the type's minimum, or 0 for fractional types",
     ),
-    OptionSpec::optional("fields.#.max", OptionKind::Text, "greatest random number; default that of the type"),
+    OptionSpec::optional("fields.#.max", OptionKind::Text, "maximum random number; default the type's maximum"),
     OptionSpec::optional("fields.#.max-past", OptionKind::Duration, "how far back random timestamps go; default 0"),
     OptionSpec::optional(
         "fields.#.length",
         OptionKind::Integer,
-        "of texts and bytes, default that of the type or 100; of collections, default 3",
+        "length of strings and bytes, default the type's length or 100; size of collections, default 3",
     ),
     OptionSpec::optional(
         "fields.#.var-len",
         OptionKind::Boolean,
-        "texts and bytes of any length up to that; default false",
+        "generate strings and bytes of variable length, up to 'length'; default false",
     ),
     OptionSpec::optional("fields.#.start", OptionKind::Text, "first value of a sequence"),
     OptionSpec::optional("fields.#.end", OptionKind::Text, "last value of a sequence; the shortest one ends the table"),
-    OptionSpec::optional("fields.#.null-rate", OptionKind::Text, "share of NULLs, from 0 to 1; default 0"),
+    OptionSpec::optional("fields.#.null-rate", OptionKind::Text, "fraction of NULLs, from 0 to 1; default 0"),
 ];
 
 impl Connector for Datagen {
@@ -90,13 +90,13 @@ fn take_length(column: &DeclaredColumn, options: &mut BTreeMap<String, String>) 
     let wanted = key(name, "length");
     let given = [wanted.clone(), key(name, "var-len")].into_iter().find(|key| options.contains_key(key));
     if let Some(option) = given.filter(|_| is_fixed) {
-        let what = format!("all values of column {name} have the length {length}, which its type says");
-        let error = Error::new(Code::InvalidSql, what).with_hint(format!("Declare it VARCHAR({length}), or a STRING."));
+        let what = format!("the type of column {name} has the fixed length {length}");
+        let error = Error::new(Code::InvalidSql, what).with_hint(format!("Declare it as VARCHAR({length}) or STRING."));
         return Err(Refusal { is_unwanted: true, ..Refusal::of_option(option, error) });
     }
     match options.get(&wanted).map(|wanted| wanted.trim().parse::<u32>()) {
         Some(Ok(more)) if more > length => {
-            let what = format!("column {name} takes no more than {length}, not {more}");
+            let what = format!("length {more} exceeds the maximum length {length} of column {name}");
             Err(Refusal::of_option(wanted, Error::new(Code::InvalidSql, what)))
         }
         Some(_) => Ok(()),

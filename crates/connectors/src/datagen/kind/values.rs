@@ -153,7 +153,7 @@ impl<'a> Columns<'a> {
     pub fn read(&mut self, column: &Field) -> Read<Values> {
         let values = self.values(column.name().clone(), column, false)?;
         if values.bytes() > VALUE_BYTES_MAX {
-            let what = format!("a value of column '{}' would take more than 64 mb", column.name());
+            let what = format!("a value of column '{}' would be larger than 64 mb", column.name());
             return refused(None, Error::invalid(what).with_hint("Give it a smaller 'length'."));
         }
         Ok(values)
@@ -170,11 +170,13 @@ impl<'a> Columns<'a> {
             };
             let error = match self.known.get(path) {
                 Some(settings) if settings.contains(&setting) => continue,
-                Some(settings) => Error::invalid(format!("option '{option}' does not go with what '{path}' is"))
-                    .with_hint(format!("Its options are {}.", settings.join(", "))),
+                Some(settings) => {
+                    Error::invalid(format!("option '{option}' does not apply to the type or kind of '{path}'"))
+                        .with_hint(format!("Its options are {}.", settings.join(", ")))
+                }
                 None => {
                     let known = self.known.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-                    Error::invalid(format!("option '{option}' is about '{path}', which the table does not generate"))
+                    Error::invalid(format!("option '{option}' refers to '{path}', which the table does not generate"))
                         .with_hint(format!("It generates {known}. Names are case-sensitive."))
                 }
             };
@@ -256,8 +258,11 @@ impl<'a> Columns<'a> {
         let DataType::Struct(parts) = entries.data_type() else { return cannot(path) };
         let [key, value] = &parts[..] else { return cannot(path) };
         if key.data_type().is_nested() {
-            let what = format!("connector 'datagen' makes no keys like those of '{path}'");
-            return refused(None, Error::invalid(what).with_hint("A key is no ROW, ARRAY or MAP there."));
+            let what = format!("connector 'datagen' does not support the key type of '{path}'");
+            return refused(
+                None,
+                Error::invalid(what).with_hint("Generated map keys cannot be of type ROW, ARRAY or MAP."),
+            );
         }
         let length = self.length(path, COLLECTION_LENGTH)?;
         let key = Box::new(self.values(format!("{path}.key"), key, true)?);
@@ -277,10 +282,10 @@ impl<'a> Columns<'a> {
             data_type => match integers(data_type) {
                 Some(range) => (range, SEQUENCE),
                 None => {
-                    let what = format!("'{path}' is of a type that has no sequences");
+                    let what = format!("the type of '{path}' does not support sequences");
                     return refused(
                         Some(key(path, "kind")),
-                        Error::invalid(what).with_hint("Numbers, texts and bytes have them."),
+                        Error::invalid(what).with_hint("Sequences are supported for numbers, strings and bytes."),
                     );
                 }
             },
@@ -329,7 +334,7 @@ impl<'a> Columns<'a> {
             } else {
                 String::new()
             };
-            let what = format!("the values of '{path}' have a 'max' below their 'min'{least}");
+            let what = format!("the 'max' of '{path}' is less than its 'min'{least}");
             return refused(Some(key(path, setting)), Error::invalid(what));
         }
         Ok((min, max))
@@ -345,7 +350,7 @@ impl<'a> Columns<'a> {
         let Some(text) = self.options.get(&key) else { return Ok(0) };
         let past = units::option_duration_ms(text).and_then(|past| match i64::try_from(past) {
             Ok(_) => Ok(past),
-            Err(_) => Err(Error::invalid(format!("{text:?} is too long a time"))),
+            Err(_) => Err(Error::invalid(format!("duration {text:?} is too long"))),
         });
         past.or_else(|why| {
             let error = refused_value(&key, text, why);
@@ -388,8 +393,8 @@ impl Values {
 }
 
 fn cannot<T>(path: &str) -> Read<T> {
-    let error = Error::invalid(format!("connector 'datagen' makes no values of the type of '{path}'"));
-    refused(None, error.with_hint("It makes BOOLEAN, numbers, texts, bytes, dates and times, ROW, ARRAY and MAP."))
+    let error = Error::invalid(format!("connector 'datagen' does not support the type of '{path}'"));
+    refused(None, error.with_hint("It supports BOOLEAN, numbers, strings, bytes, dates and times, ROW, ARRAY and MAP."))
 }
 
 /// The range of an integer type.

@@ -66,7 +66,7 @@ impl Expression {
         }
         let expression = Self(parts);
         if bytes(&expression.0) > VALUE_BYTES_MAX {
-            return Err(invalid("its values would take more than 1 mb"));
+            return Err(invalid("its values would be larger than 1 mb"));
         }
         Ok(expression)
     }
@@ -122,7 +122,7 @@ impl Call {
     pub(super) fn number<T: std::str::FromStr>(&self, index: usize) -> Result<T> {
         let argument = self.arguments.get(index).map_or("", String::as_str);
         let parsed = argument.trim().parse();
-        parsed.map_err(|_| invalid(format!("'{}' takes numbers, not '{argument}'", self.name)))
+        parsed.map_err(|_| invalid(format!("'{}' expects numbers, not '{argument}'", self.name)))
     }
 }
 
@@ -136,14 +136,17 @@ fn made_by(call: &Call) -> Result<Vec<PatternElement>> {
         ("number.numberbetween", [_, _]) => {
             let (min, max): (i64, i64) = (call.number(0)?, call.number(1)?);
             if min > max {
-                return Err(invalid(format!("'{}' has its greater number first", call.name)));
+                return Err(invalid(format!("'{}' expects the smaller number first", call.name)));
             }
             Ok(vec![PatternElement::Integer(min, max)])
         }
         ("number.randomdouble", [_, _, _]) => {
             let (digits, min, max): (usize, f64, f64) = (call.number(0)?, call.number(1)?, call.number(2)?);
             if digits > 17 || !(min <= max && min.is_finite() && max.is_finite()) {
-                return Err(invalid(format!("'{}' takes up to 17 digits, and the smaller number first", call.name)));
+                return Err(invalid(format!(
+                    "'{}' expects at most 17 digits, and the smaller number first",
+                    call.name
+                )));
             }
             Ok(vec![PatternElement::Fraction { digits, min, max }])
         }
@@ -167,7 +170,7 @@ fn made_by(call: &Call) -> Result<Vec<PatternElement>> {
             match call.number::<i64>(1)?.checked_add(1).filter(|end| min < *end) {
                 Some(end) => Ok(vec![PatternElement::Integer(min, end)]),
                 None => {
-                    Err(invalid(format!("'{}' takes the smaller number first, and both below 2^63 - 1", call.name)))
+                    Err(invalid(format!("'{}' expects the smaller number first, and both below 2^63 - 1", call.name)))
                 }
             }
         }
@@ -196,7 +199,7 @@ fn made_by(call: &Call) -> Result<Vec<PatternElement>> {
 /// Ten to the power of the call's first argument, a number of digits, less `fewer`.
 fn power_of_ten(call: &Call, fewer: u32) -> Result<i64> {
     let power = call.number::<u32>(0)?.checked_sub(fewer).and_then(|digits| 10_i64.checked_pow(digits));
-    power.ok_or_else(|| invalid(format!("'{}' takes 1 to 18 digits", call.name)))
+    power.ok_or_else(|| invalid(format!("'{}' expects 1 to 18 digits", call.name)))
 }
 
 /// A template in which `#` stands for one of `digits` and `?` for one of `letters`, if these are given.
@@ -223,9 +226,10 @@ fn of_same_class(example: char) -> PatternElement {
 fn unknown(name: &str) -> Error {
     let provider = name.split('.').next();
     let related: Vec<&str> = words::names().filter(|known| known.split('.').next() == provider).collect();
-    let related = if related.is_empty() { String::new() } else { format!("There are {}. ", related.join(", ")) };
-    invalid(format!("there is no '{name}' that takes these arguments"))
-        .with_hint(format!("{related}For values of your own write options.option 'a','b' or regexify 'pattern'."))
+    let related =
+        if related.is_empty() { String::new() } else { format!("Available generators: {}. ", related.join(", ")) };
+    invalid(format!("no generator '{name}' accepts these arguments"))
+        .with_hint(format!("{related}For custom values, use options.option 'a','b' or regexify 'pattern'."))
 }
 
 /// A regular expression.
@@ -234,13 +238,13 @@ fn pattern_of(pattern: &str) -> Result<Vec<PatternElement>> {
     let choices = alternatives(&mut rest, DEPTH_MAX)?;
     match rest.next() {
         None => Ok(choices),
-        Some(_) => Err(invalid(format!("the pattern '{pattern}' has a ')' too many"))),
+        Some(_) => Err(invalid(format!("the pattern '{pattern}' has an unmatched ')'"))),
     }
 }
 
 /// Up to the end of the group, or of the pattern.
 fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<PatternElement>> {
-    let Some(below) = depth.checked_sub(1) else { return Err(invalid("the pattern has groups too deep")) };
+    let Some(below) = depth.checked_sub(1) else { return Err(invalid("the pattern's groups are nested too deeply")) };
     let (mut done, mut parts) = (Vec::new(), Vec::new());
     loop {
         let mut ahead = rest.clone();
@@ -253,7 +257,7 @@ fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<PatternElement
                 }
                 let group = alternatives(&mut ahead, below)?;
                 if ahead.next() != Some(')') {
-                    return Err(invalid("the pattern has a '(' without its ')'"));
+                    return Err(invalid("the pattern has an unmatched '('"));
                 }
                 parts.push(PatternElement::Choice(vec![group]));
             }
@@ -280,9 +284,8 @@ fn escaped(character: Option<char>) -> Result<PatternElement> {
         Some('s') => PatternElement::Class(vec![' ']),
         Some('w') => PatternElement::Class(('0'..='9').chain('A'..='Z').chain('a'..='z').chain(['_']).collect()),
         Some(character) if character.is_ascii_alphanumeric() => {
-            return Err(
-                invalid(format!("'\\{character}' in a pattern is not known")).with_hint("There are \\d, \\s and \\w.")
-            );
+            return Err(invalid(format!("the pattern has the unknown escape '\\{character}'"))
+                .with_hint("The supported classes are \\d, \\s and \\w."));
         }
         Some(character) => PatternElement::Text(character.into()),
         None => return Err(invalid("a pattern ends with a '\\'")),
@@ -298,7 +301,7 @@ fn class(rest: &mut Chars<'_>) -> Result<Vec<char>> {
     }
     loop {
         let character = match rest.next() {
-            None => return Err(invalid("the pattern has a '[' without its ']'")),
+            None => return Err(invalid("the pattern has an unmatched '['")),
             Some(']') => break,
             Some('\\') => match escaped(rest.next())? {
                 PatternElement::Class(several) => {
@@ -317,7 +320,7 @@ fn class(rest: &mut Chars<'_>) -> Result<Vec<char>> {
                 characters.extend(first..=last);
                 *rest = ahead;
             }
-            (_, Some(_)) => return Err(invalid("a range of characters in a pattern begins with its end")),
+            (_, Some(_)) => return Err(invalid("the pattern has a reversed character range")),
             (character, None) => characters.extend(character),
         }
     }
@@ -336,14 +339,15 @@ fn counts(rest: &mut Chars<'_>) -> Result<(u32, u32)> {
         let (min, max): (u32, u32) = (min.trim().parse().ok()?, max.trim().parse().ok()?);
         (min <= max).then_some(((min, max), behind))
     };
-    let (counts, behind) = parse()
-        .ok_or_else(|| invalid("a pattern says how often by {2} or {2,5}").with_hint("Write \\{ for the character."))?;
+    let (counts, behind) = parse().ok_or_else(|| {
+        invalid("a repetition count must have the form {2} or {2,5}").with_hint("Write \\{ for a literal brace.")
+    })?;
     *rest = behind.chars();
     Ok(counts)
 }
 
 fn repeat(parts: &mut Vec<PatternElement>, (min, max): (u32, u32)) -> Result<()> {
-    let last = parts.pop().ok_or_else(|| invalid("a pattern repeats nothing"))?;
+    let last = parts.pop().ok_or_else(|| invalid("the pattern has a quantifier with nothing to repeat"))?;
     parts.push(PatternElement::Repeated(Box::new(last), min, max));
     Ok(())
 }
@@ -473,15 +477,15 @@ mod tests {
     fn what_cannot_be_made_is_refused() {
         for (expression, message) in [
             ("#{Internet.uuid", "'#{Internet.uuid' does not end with a '}'"),
-            ("#{Internet.uid}", "there is no 'internet.uid' that takes these arguments"),
-            ("#{number.numberBetween 'a','2'}", "'number.numberbetween' takes numbers, not 'a'"),
-            ("#{number.numberBetween '3','2'}", "'number.numberbetween' has its greater number first"),
-            ("#{number.randomNumber '19','true'}", "'number.randomnumber' takes 1 to 18 digits"),
-            ("#{regexify '(a'}", "the pattern has a '(' without its ')'"),
-            ("#{regexify 'a)'}", "the pattern 'a)' has a ')' too many"),
-            ("#{regexify '[b-a]'}", "a range of characters in a pattern begins with its end"),
-            ("#{regexify '{2}'}", "a pattern repeats nothing"),
-            ("#{regexify '((a{9999}){9999}){9999}'}", "its values would take more than 1 mb"),
+            ("#{Internet.uid}", "no generator 'internet.uid' accepts these arguments"),
+            ("#{number.numberBetween 'a','2'}", "'number.numberbetween' expects numbers, not 'a'"),
+            ("#{number.numberBetween '3','2'}", "'number.numberbetween' expects the smaller number first"),
+            ("#{number.randomNumber '19','true'}", "'number.randomnumber' expects 1 to 18 digits"),
+            ("#{regexify '(a'}", "the pattern has an unmatched '('"),
+            ("#{regexify 'a)'}", "the pattern 'a)' has an unmatched ')'"),
+            ("#{regexify '[b-a]'}", "the pattern has a reversed character range"),
+            ("#{regexify '{2}'}", "the pattern has a quantifier with nothing to repeat"),
+            ("#{regexify '((a{9999}){9999}){9999}'}", "its values would be larger than 1 mb"),
         ] {
             assert_eq!(Expression::parse(expression).unwrap_err().message, message, "{expression}");
         }

@@ -27,11 +27,19 @@ static FAKER: Descriptor =
     Descriptor { source: true, projection_push_down: true, ..Descriptor::new("faker", OPTIONS, &[]) };
 
 const OPTIONS: &[OptionSpec] = &[
-    OptionSpec::optional("fields.#.expression", OptionKind::Text, "what the values look like; every column needs one"),
-    OptionSpec::optional("fields.#.null-rate", OptionKind::Text, "share of NULLs, from 0 to 1; default 0"),
-    OptionSpec::optional("fields.#.length", OptionKind::Integer, "elements of an ARRAY, MAP or MULTISET; default 1"),
-    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows a second over all splits; default 10000"),
-    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default: without end"),
+    OptionSpec::optional(
+        "fields.#.expression",
+        OptionKind::Text,
+        "the expression that generates the values; required for every column",
+    ),
+    OptionSpec::optional("fields.#.null-rate", OptionKind::Text, "fraction of NULLs, from 0 to 1; default 0"),
+    OptionSpec::optional(
+        "fields.#.length",
+        OptionKind::Integer,
+        "number of elements in an ARRAY, MAP or MULTISET; default 1",
+    ),
+    OptionSpec::optional("rows-per-second", OptionKind::Integer, "rows per second across all splits; default 10000"),
+    OptionSpec::optional("number-of-rows", OptionKind::Integer, "default unbounded"),
 ];
 
 impl Connector for Faker {
@@ -61,7 +69,7 @@ impl Connector for Faker {
                 && !table.columns.iter().any(|column| column.field.name() == name)
                 && table.connector.text(&format!("fields.{name}.expression")).is_none()
             {
-                let what = format!("option '{option}' is about '{name}', which is no stored column of the table");
+                let what = format!("option '{option}' refers to '{name}', which is not a physical column of the table");
                 return Err(Refusal::of_option(option, Error::invalid(what)));
             }
         }

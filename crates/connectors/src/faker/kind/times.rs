@@ -24,8 +24,8 @@ pub(super) fn offsets_ms(expression: &str) -> Result<Option<RangeInclusive<i64>>
     let ms = |count: i64| count.checked_mul(unit_ms).filter(|ms| (0..=i64::MAX / 4).contains(ms));
     match (ms(least), ms(most)) {
         (Some(least), Some(most)) if least <= most => Ok(Some(if is_past { -most..=-least } else { least..=most })),
-        _ if function == "birthday" => Err(Error::invalid(format!("'{}' takes the lowest age first", call.name))),
-        _ => Err(Error::invalid(format!("'{}' takes the longest time first, then the shortest", call.name))),
+        _ if function == "birthday" => Err(Error::invalid(format!("'{}' expects the minimum age first", call.name))),
+        _ => Err(Error::invalid(format!("'{}' expects the maximum duration first, then the minimum", call.name))),
     }
 }
 
@@ -34,7 +34,7 @@ fn distances(call: &Call) -> Result<(i64, i64, i64)> {
     let (unit, least) = match call.arguments.as_slice() {
         [_, unit] => (unit, 0),
         [_, _, unit] => (unit, call.number(1)?),
-        _ => return Err(Error::invalid(format!("'{}' takes a number and a unit", call.name))),
+        _ => return Err(Error::invalid(format!("'{}' expects a number and a unit", call.name))),
     };
     let unit_ms = match unit.to_ascii_uppercase().as_str() {
         "MILLISECONDS" => 1,
@@ -42,7 +42,11 @@ fn distances(call: &Call) -> Result<(i64, i64, i64)> {
         "MINUTES" => 60_000,
         "HOURS" => 3_600_000,
         "DAYS" => 86_400_000,
-        _ => return Err(Error::invalid(format!("'{unit}' is no unit")).with_hint("SECONDS and DAYS are, for example.")),
+        _ => {
+            return Err(
+                Error::invalid(format!("unknown time unit '{unit}'")).with_hint("Use a unit such as SECONDS or DAYS.")
+            );
+        }
     };
     Ok((least, call.number(0)?, unit_ms))
 }

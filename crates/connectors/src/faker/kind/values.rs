@@ -52,7 +52,7 @@ impl Values {
         let key = format!("fields.{name}.null-rate");
         let rate = table.text(&key).map_or(Some(0.0), |text| text.trim().parse().ok());
         let Some(null_rate) = rate.filter(|rate| (0.0..=1.0).contains(rate)) else {
-            let error = Error::invalid(format!("option '{key}' takes a number from 0 to 1"));
+            let error = Error::invalid(format!("option '{key}' must be a number from 0 to 1"));
             return Err(Refusal::of_option(key, error));
         };
         if null_rate > 0.0 && !column.is_nullable() {
@@ -69,8 +69,10 @@ fn of_column(table: &ConnectorSpec, column: &Field) -> Result<Made, Refusal> {
     let length = table.integer(&length_key, 1).map_err(|error| Refusal::of_option(&length_key, error))?;
     let is_collection = matches!(column.data_type(), DataType::List(_) | DataType::Map(..));
     if !(1..=if is_collection { LENGTH_MAX } else { 1 }).contains(&length) {
-        let what =
-            format!("option '{length_key}' takes a number from 1 to {LENGTH_MAX}, for an ARRAY, MAP or MULTISET");
+        let what = format!(
+            "option '{length_key}' must be a number from 1 to {LENGTH_MAX}, and requires an ARRAY, MAP or \
+                 MULTISET"
+        );
         return Err(Refusal::of_option(length_key, Error::invalid(what)));
     }
     let length = length as usize;
@@ -101,11 +103,13 @@ fn of_scalar(table: &ConnectorSpec, name: &str, data_type: &DataType) -> Result<
     let key = format!("fields.{name}.expression");
     let Some(text) = table.text(&key) else {
         let error = Error::invalid(format!("column {name} needs the option '{key}'"));
-        return Err(Refusal::of_table(error.with_hint("'#{regexify ''(red|green)''}' makes one of two words.")));
+        return Err(Refusal::of_table(
+            error.with_hint("For example, '#{regexify ''(red|green)''}' generates one of two words."),
+        ));
     };
     parse(text, data_type).map_err(|error| {
         let detail = error.message;
-        let what = format!("option '{key}' makes no values of column {name}");
+        let what = format!("option '{key}' cannot generate values for column {name}");
         Refusal::of_option(key.as_str(), Error { message: what, ..error }.with_detail(detail))
     })
 }
@@ -116,8 +120,10 @@ fn parse(text: &str, data_type: &DataType) -> Result<Made> {
     match times::offsets_ms(text)? {
         Some(offsets) if is_time || *data_type == DataType::Utf8 => return Ok(Made::Time(offsets)),
         None if is_time => {
-            return Err(Error::invalid("a time is made by date.past, date.future or date.birthday alone")
-                .with_hint("Write '#{date.past ''15'',''SECONDS''}'."));
+            return Err(Error::invalid(
+                "a date or time requires a single call of date.past, date.future or date.birthday",
+            )
+            .with_hint("Write '#{date.past ''15'',''SECONDS''}'."));
         }
         _ => {}
     }
@@ -127,7 +133,7 @@ fn parse(text: &str, data_type: &DataType) -> Result<Made> {
         value.clear();
         expression.write(seed, &mut value);
         if !fits(&value, data_type) {
-            return Err(Error::invalid(format!("'{value}' is none, for example")));
+            return Err(Error::invalid(format!("'{value}', for example, is not valid for the column's type")));
         }
     }
     Ok(Made::Text(expression))

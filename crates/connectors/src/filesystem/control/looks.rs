@@ -26,7 +26,7 @@ pub(super) async fn look<T: Send + 'static>(
     within: Duration,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let late = Error::new(Code::Timeout, format!("{} does not answer", root.display()));
+    let late = Error::new(Code::Timeout, format!("{} is not responding", root.display()));
     let turns = turns(root);
     let looked = async {
         let turn = turns.acquire_owned().await;
@@ -36,8 +36,8 @@ pub(super) async fn look<T: Send + 'static>(
             let _ = sender.send(work());
             drop(turn);
         });
-        started.map_err(|error| Error::io("could not start a thread for files", &error))?;
-        found.await.unwrap_or_else(|_| Err(Error::internal("file work was broken off")))
+        started.map_err(|error| Error::io("could not start a thread for file operations", &error))?;
+        found.await.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted")))
     };
     tokio::time::timeout(within, looked).await.unwrap_or(Err(late))
 }
@@ -71,7 +71,7 @@ mod tests {
             assert_eq!(look(root("away"), SOON, hangs).await.unwrap_err().code, Code::Timeout);
         }
         let refused = look(root("away"), SOON, || Ok(1)).await.unwrap_err();
-        assert_eq!(refused.message, "/looks/away does not answer");
+        assert_eq!(refused.message, "/looks/away is not responding");
         assert_eq!(look(root("there"), PATIENT, || Ok(2)).await.unwrap(), 2);
         hanging.clear();
         assert_eq!(look(root("away"), PATIENT, || Ok(3)).await.unwrap(), 3);

@@ -75,7 +75,7 @@ impl Control for Files {
         blocking(move || {
             bounds.check(&marker::path(&path, &family, attempt))?;
             let marked = marker::put(&path, &family, attempt);
-            marked.map_err(|error| Error::io(format!("cannot mark {} for its writers", path.display()), &error))
+            marked.map_err(|error| Error::io(format!("could not create the marker file in {}", path.display()), &error))
         })
         .await
     }
@@ -160,12 +160,12 @@ impl Control for Files {
         let bounds = Bounds::of(&sink.table);
         let closed = blocking(move || {
             let within = bounds.check(&path.join(staged::STAGED)).and_then(|()| bounds.check(&path));
-            within.inspect_err(|error| tracing::warn!(%job, %error, "left hidden files behind"))?;
+            within.inspect_err(|error| tracing::warn!(%job, %error, "could not clean up hidden files"))?;
             if is_abandoned && let Err(error) = staged::forget(&path, &family) {
-                tracing::warn!(%job, path = %path.display(), %error, "left notes of open partitions behind");
+                tracing::warn!(%job, path = %path.display(), %error, "could not remove the markers of uncommitted partitions");
             }
             if let Err(error) = marker::remove(&path, &family, before) {
-                tracing::warn!(%job, path = %path.display(), %error, "left an empty hidden file behind");
+                tracing::warn!(%job, path = %path.display(), %error, "could not remove the job's marker file");
             }
             Ok(())
         });
@@ -200,7 +200,7 @@ fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
         Error::io(message, &error)
     })?;
     let too_many = |what: &str| {
-        let message = format!("{} holds more than {SPLITS_MAX} {what}", root.display());
+        let message = format!("{} contains more than {SPLITS_MAX} {what}", root.display());
         Err(Error::new(Code::ResourceExhausted, message))
     };
     if found.len() as u64 > SPLITS_MAX {
@@ -223,7 +223,7 @@ fn list(connector: &ConnectorSpec, table: &str) -> Result<Vec<SplitPosition>> {
         let bytes = bytes(&file)?;
         all.extend(parts_of(file, bytes));
     }
-    if all.len() as u64 > SPLITS_MAX { too_many("parts of files") } else { Ok(all) }
+    if all.len() as u64 > SPLITS_MAX { too_many("file splits") } else { Ok(all) }
 }
 
 /// Orders files of changes as the jobs that wrote them ran.
@@ -246,18 +246,18 @@ fn directory(job: &JobRecord, sink: &CommittedSink) -> Result<(PathBuf, String)>
 }
 
 fn unsettled(path: &Path, error: &std::io::Error) -> Error {
-    Error::io(format!("cannot settle files in {}", path.display()), error)
+    Error::io(format!("could not commit or abort files in {}", path.display()), error)
 }
 
 /// Whether a directory is the one in which an attempt has prepared what is to be committed.
 fn check_in_sight(path: &Path, family: &str, writer: Option<Attempt>) -> Result<()> {
     let Some(attempt) = writer else { return Ok(()) };
     let is_there = marker::is_there(path, family, attempt);
-    if is_there.map_err(|error| Error::io(format!("cannot look into {}", path.display()), &error))? {
+    if is_there.map_err(|error| Error::io(format!("could not read directory {}", path.display()), &error))? {
         return Ok(());
     }
     let marker = marker::path(path, family, attempt);
-    Err(Error::unavailable(format!("what the job has written is not mounted at {}", path.display()))
+    Err(Error::unavailable(format!("the storage with the job's output is not mounted at {}", path.display()))
         .with_detail(format!("{} does not exist", marker.display()))
         .with_hint(
             "Mount it. If the storage is gone permanently, create that file; the job then fails if uncommitted rows are lost.",

@@ -67,7 +67,7 @@ pub(crate) fn check_within(bounds: &Bounds, table: &Path, family: &str) -> Resul
     if bounds.is_everywhere() || !root.is_dir() {
         return Ok(());
     }
-    let unlisted = |error| Error::io(format!("cannot look into {}", root.display()), &error);
+    let unlisted = |error| Error::io(format!("could not read directory {}", root.display()), &error);
     let mut directories = Vec::new();
     below(&root, &mut directories).map_err(unlisted)?;
     for directory in &directories {

@@ -178,7 +178,7 @@ impl<'a> AvroEvent<'a> {
             }
         }
         out.push(b'}');
-        String::from_utf8(out).map_err(|_| DecodeError::of("the metadata is not in UTF-8"))
+        String::from_utf8(out).map_err(|_| DecodeError::of("the metadata is not valid UTF-8"))
     }
 }
 

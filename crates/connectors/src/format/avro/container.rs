@@ -53,7 +53,7 @@ impl Codec {
         let found = CODECS.iter().find(|(known, _)| *known == name);
         found.map(|(_, codec)| *codec).ok_or_else(|| {
             let known = CODECS.map(|(name, _)| name).join("', '");
-            Error::new(Code::Unsupported, format!("codec '{name}' of Avro is not supported"))
+            Error::new(Code::Unsupported, format!("Avro codec '{name}' is not supported"))
                 .with_hint(format!("Use one of '{known}'."))
         })
     }
@@ -246,14 +246,15 @@ impl<R: Read + Seek> Blocks<R> {
     }
 
     fn failed(&self, block: u64, error: &io::Error) -> Error {
-        let what =
-            if block == 0 { "what an Avro file begins with".to_owned() } else { format!("the block at byte {block}") };
+        let what = if block == 0 { "the Avro file header".to_owned() } else { format!("the block at byte {block}") };
         match error.kind() {
             io::ErrorKind::InvalidData | io::ErrorKind::Other => {
                 Error::new(Code::MalformedRecord, format!("{what} is damaged")).with_detail(error.to_string())
             }
-            io::ErrorKind::UnexpectedEof => Error::new(Code::MalformedRecord, format!("the file ends within {what}"))
-                .with_hint("It was not written to its end, or not copied whole."),
+            io::ErrorKind::UnexpectedEof => {
+                Error::new(Code::MalformedRecord, format!("unexpected end of file in {what}"))
+                    .with_hint("The file was not completely written or copied.")
+            }
             _ => Error::io(format!("cannot read {what}"), error),
         }
     }
@@ -276,12 +277,12 @@ impl<R: Read + Seek> Blocks<R> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(damaged("a number has more than ten bytes"))
+        Err(damaged("a varint is longer than ten bytes"))
     }
 
     fn length(&mut self, max: u64) -> io::Result<u64> {
         let length = u64::try_from(self.long()?).map_err(|_| damaged("a length is negative"))?;
-        if length > max { Err(damaged(&format!("it has a part of {length} bytes"))) } else { Ok(length) }
+        if length > max { Err(damaged(&format!("a length of {length} bytes exceeds the limit"))) } else { Ok(length) }
     }
 
     fn header(&mut self) -> io::Result<String> {
@@ -289,7 +290,7 @@ impl<R: Read + Seek> Blocks<R> {
         let read = self.exact(MAGIC.len() as u64, &mut bytes);
         if bytes != MAGIC {
             read?;
-            return Err(damaged("it is no object container file of Avro"));
+            return Err(damaged("it is not an Avro object container file"));
         }
         let mut entries: HashMap<Vec<u8>, Vec<u8>> = HashMap::new();
         loop {
@@ -371,7 +372,7 @@ impl<R: Read + Seek> Blocks<R> {
         }
         let records = self.long()?;
         if records < 0 {
-            return Err(damaged("it has less than no records"));
+            return Err(damaged("its record count is negative"));
         }
         let length = self.length(BLOCK_BYTES_MAX)?;
         let mut packed = std::mem::take(&mut self.packed);
@@ -379,7 +380,7 @@ impl<R: Read + Seek> Blocks<R> {
         let mut mark = Vec::with_capacity(MARK_BYTES);
         self.exact(MARK_BYTES as u64, &mut mark)?;
         if mark != self.mark {
-            return Err(damaged("the mark behind it is not the file's"));
+            return Err(damaged("its sync marker does not match the file header"));
         }
         out.push(BLOCK);
         push_long(records, out);
@@ -442,9 +443,12 @@ mod tests {
     fn a_damaged_file_says_where() {
         let (file, starts) = file(Codec::Snappy);
         let message = |file: &[u8]| read(file, 0).unwrap_err().to_string();
-        assert!(message(b"{}").contains("what an Avro file begins with"));
-        assert!(message(b"Parquet").contains("no object container file"));
-        assert!(message(&file[..file.len() - 20]).contains(&format!("ends within the block at byte {}", starts[4])));
+        assert!(message(b"{}").contains("the Avro file header"));
+        assert!(message(b"Parquet").contains("not an Avro object container file"));
+        assert!(
+            message(&file[..file.len() - 20])
+                .contains(&format!("unexpected end of file in the block at byte {}", starts[4]))
+        );
         let whole = read(&file, 0).unwrap();
         for place in 0..file.len() {
             let mut file = file.clone();

@@ -17,7 +17,7 @@ pub(super) struct Input<'a> {
 }
 
 fn ends() -> DecodeError {
-    DecodeError::of("the record ends within a value")
+    DecodeError::of("the record ends in the middle of a value")
 }
 
 impl<'a> Input<'a> {
@@ -61,7 +61,7 @@ impl<'a> Input<'a> {
                 return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
             }
         }
-        Err(if self.rest.len() < 10 { ends() } else { DecodeError::of("a number has more than ten bytes") })
+        Err(if self.rest.len() < 10 { ends() } else { DecodeError::of("a varint is longer than ten bytes") })
     }
 
     pub(super) fn float(&mut self) -> Result<f32, DecodeError> {
@@ -118,7 +118,9 @@ impl<'a> Input<'a> {
     pub(super) fn choice(&mut self, of: usize) -> Result<usize, DecodeError> {
         let index = self.long()?;
         let choice = usize::try_from(index).ok().filter(|index| *index < of);
-        choice.ok_or_else(|| DecodeError::of(format!("there is no branch {index} among {of}")))
+        choice.ok_or_else(|| {
+            DecodeError::of(format!("union or enum index {index} is out of range for {of} alternatives"))
+        })
     }
 
     /// How many elements of an array or map come next, and the bytes that they take if that is said; none at the end.

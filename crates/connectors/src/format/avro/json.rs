@@ -21,9 +21,9 @@ pub(super) fn write_default(schema: &Schema, id: Id, value: &Value, out: &mut Ve
 
 /// Appends a record that is written in JSON, in binary.
 pub(super) fn to_binary(schema: &Schema, record: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
-    let record = std::str::from_utf8(record).map_err(|_| DecodeError::of("the text is not in UTF-8"))?;
-    let whole: &RawValue =
-        serde_json::from_str(record).map_err(|error| DecodeError::of(format!("the record is no JSON: {error}")))?;
+    let record = std::str::from_utf8(record).map_err(|_| DecodeError::of("the data is not valid UTF-8"))?;
+    let whole: &RawValue = serde_json::from_str(record)
+        .map_err(|error| DecodeError::of(format!("the record is not valid JSON: {error}")))?;
     Writer { schema, names_branches: true }.write(schema.root, whole.get(), out, 0)
 }
 
@@ -42,7 +42,7 @@ impl Writer<'_> {
         let kind = &self.schema.of(id).kind;
         let misfit = || {
             let shown: String = value.chars().take(100).collect();
-            DecodeError::of(format!("{shown} is no {}", kind.name()))
+            DecodeError::of(format!("{shown} is not a valid {}", kind.name()))
         };
         let text = || serde_json::from_str::<String>(value).map_err(|_| misfit());
         // Infinities and NaN have no numbers in JSON.
@@ -122,7 +122,7 @@ impl Writer<'_> {
             out.truncate(start);
         }
         let shown: String = value.chars().take(100).collect();
-        Err(DecodeError::of(format!("{shown} is of no type of the union")))
+        Err(DecodeError::of(format!("{shown} matches no type of the union")))
     }
 }
 

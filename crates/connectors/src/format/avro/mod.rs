@@ -76,7 +76,7 @@ impl Read for Single {
         if let Some(schema) = self.schema.take() {
             self.plan = Some(Plan::new(schema, &rows.columns, None).map_err(DecodeError::of_table)?);
         }
-        let Some(plan) = &self.plan else { return Err(DecodeError::of("the table has no schema in Avro").of_table()) };
+        let Some(plan) = &self.plan else { return Err(DecodeError::of("the table has no Avro schema").of_table()) };
         let record = if self.is_json {
             self.binary.clear();
             json::to_binary(plan.schema(), record, &mut self.binary)?;
@@ -89,9 +89,9 @@ impl Read for Single {
         if input.rest.is_empty() {
             return Ok(());
         }
-        Err(DecodeError::of("the record goes on behind the last column").with_hint(
-            "Such records do not say what they hold: the table must have all of their fields, in order, each with its type, and NOT \
-             NULL where the schema has no null.",
+        Err(DecodeError::of("the record has trailing bytes after the last column").with_hint(
+            "These records carry no schema, so the table must declare all their fields, in order, with matching \
+             types, and NOT NULL where the schema does not allow null.",
         ))
     }
 }

@@ -122,7 +122,7 @@ impl Plan {
                 let reader = counterpart(reader.map(|reader| (reader, reader.root)), schema.of(id));
                 Row::new(&schema, fields, columns, reader).map_err(DecodeError::of_table)
             }
-            other => Err(DecodeError::of(format!("the data is of type {}, and not a record", other.name()))),
+            other => Err(DecodeError::of(format!("the data is of type {}, not a record", other.name()))),
         };
         let Kind::Union(branches) = &schema.of(schema.root).kind else {
             return Ok(Self { root: Root::Record(row(schema.root)?), schema });
@@ -246,7 +246,7 @@ impl Row {
                 _ => {
                     return Err(within(DecodeError::of("the record has no such field, and the column is NOT NULL"))
                         .with_hint(
-                            "Field names are case-sensitive. Correct the name of the column, or let it be NULL.",
+                            "Field names are case-sensitive. Correct the name of the column, or make it nullable.",
                         ));
                 }
             };
@@ -321,8 +321,8 @@ impl How {
         let reader = if matches!(of.kind, Kind::Union(_)) { reader } else { counterpart(reader, of) };
         let misfit = || {
             let column = types::name(column.data_type());
-            DecodeError::of(format!("the records have values of type {}, which are no {column}", of.kind.name()))
-                .with_hint("Declare the column with the type that the records have.")
+            DecodeError::of(format!("Avro type {} cannot be read as {column}", of.kind.name()))
+                .with_hint("Declare the column with a type that matches the field.")
         };
         let size = if let Kind::Fixed(size) = &of.kind { Some(*size) } else { None };
         // The table's own schema can supply the logical type that the writer left out.
@@ -490,7 +490,7 @@ impl How {
             Self::Unfit(flaw) => return Err(flaw.clone()),
             Self::Row(_) | Self::List(_) | Self::Map(_) => return self.read_nested(schema, input, column, misfits),
         };
-        if fits { Ok(()) } else { misfits.handle(column, "a value that is out of range") }
+        if fits { Ok(()) } else { misfits.handle(column, "an out-of-range value") }
     }
 
     fn read_nested(
@@ -528,7 +528,7 @@ fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result
     match std::str::from_utf8(bytes) {
         Ok(text) if column.push_text(text) => Ok(()),
         Ok(text) => misfits.handle(column, text),
-        Err(_) => misfits.handle(column, "what is not in UTF-8"),
+        Err(_) => misfits.handle(column, "non-UTF-8 data"),
     }
 }
 

@@ -111,8 +111,10 @@ impl Read for Registered {
             return Ok(());
         }
         let (id, rest) = divided(record).ok_or_else(|| {
-            DecodeError::of("the record does not begin with the id of a schema")
-                .with_hint("Records without one are read with 'format' = 'avro', if the table has just their fields.")
+            DecodeError::of("the record does not begin with a schema id").with_hint(
+                "Read records without one with 'format' = 'avro'; the table must declare exactly their \
+                     fields.",
+            )
         })?;
         let mut input = Input::new(rest);
         let schema = self.schemas.resolve(id, |texts| {
@@ -197,7 +199,7 @@ impl Encode for RegisteredEncoder {
 
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()> {
         if !self.is_registered {
-            return Err(Error::internal("rows came before their schema was registered"));
+            return Err(Error::internal("rows arrived before their schema was registered"));
         }
         self.encoder.encode(rows, out)
     }

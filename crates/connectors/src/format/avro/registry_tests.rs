@@ -67,7 +67,7 @@ async fn what_names_no_schema_is_malformed() {
     assert!(reason(read(&mut strict, &records[..1]).await.unwrap_err()).starts_with("the registry has no schema 9"));
     assert!(
         reason(read(&mut strict, &records[1..]).await.unwrap_err())
-            .starts_with("the record does not begin with the id")
+            .starts_with("the record does not begin with a schema id")
     );
     let mut skipping = reader("avro-confluent", &url, &[("avro-confluent.ignore-parse-errors", "true")]);
     let read = read(&mut skipping, &records).await.unwrap();

@@ -113,7 +113,7 @@ fn each_record_of_a_union_is_read_by_the_names_of_its_fields() {
     let records: [&[u8]; 2] = [&[0, 2, 2, b'a'], &[2, 14, 4]];
     assert_eq!(read(events, None, fields(), &records).unwrap(), ["+I 1|a", "+I 2|NULL"]);
     let error = read(events, None, fields(), &[&[4, 1]]).unwrap_err();
-    assert!(error.starts_with("column id: the records have values of type boolean"), "{error}");
+    assert!(error.starts_with("column id: Avro type boolean cannot be read"), "{error}");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn read_files(field: Field, files: &[(&str, &[&[u8]])]) -> Result<(Vec<String>, 
 fn a_file_whose_schema_does_not_parse_is_not_skipped() {
     let files: [(&str, &[&[u8]]); 2] = [(&record_of(r#""long""#), &[&[2]]), ("{", &[&[4]])];
     let error = read_files(Field::new("v", DataType::Int64, true), &files).unwrap_err();
-    assert_eq!(error.message, "part 2 does not decode");
+    assert_eq!(error.message, "part 2 could not be decoded");
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn a_schema_that_does_not_fit_is_not_hidden_by_skipping() {
         {"type":"record","name":"B","fields":[{"name":"by","type":"int"}]}]"#;
     let row = Field::new_struct("v", vec![Field::new("by", DataType::Utf8, true)], true);
     let unfit = reason(row, events, &[2, 6]);
-    assert!(unfit.starts_with("column v.by: the records have values of type int"), "{unfit}");
+    assert!(unfit.starts_with("column v.by: Avro type int cannot be read"), "{unfit}");
 }
 
 #[test]

@@ -203,7 +203,7 @@ impl Parser {
         let json = match serde_json::from_str(text).or_else(|_| serde_json::from_str(&strict_json(text))) {
             Ok(json) => json,
             Err(_) if text.trim().bytes().all(|byte| byte.is_ascii_alphabetic()) => Value::from(text.trim()),
-            Err(error) => return Err(DecodeError::of(format!("the schema is no JSON: {error}"))),
+            Err(error) => return Err(DecodeError::of(format!("the schema is not valid JSON: {error}"))),
         };
         self.of(&json, "")
     }
@@ -383,7 +383,7 @@ mod tests {
     #[test]
     fn what_is_no_schema_is_told() {
         for (text, reason) in [
-            ("{", "the schema is no JSON"),
+            ("{", "the schema is not valid JSON"),
             ("7", "neither a name nor an object"),
             (r#""Unknown""#, "no type 'Unknown'"),
             (r#"{"type":"record","name":"r"}"#, "a record without 'fields'"),

@@ -67,9 +67,9 @@ fn record(context: &mut Context, columns: &Fields, name: &str) -> Result<Value> 
         let is_first = |first: char| first.is_ascii_alphabetic() || first == '_';
         let is_name = column.name().chars().all(|next| next.is_ascii_alphanumeric() || next == '_');
         if !is_name || !column.name().starts_with(is_first) {
-            let what = format!("column '{}' cannot be a field of Avro", column.name());
+            let what = format!("column name '{}' is not a valid Avro field name", column.name());
             return Err(Error::new(Code::Unsupported, what)
-                .with_hint("Names there have letters of ASCII, digits and underscores: rename the column."));
+                .with_hint("Rename the column. Avro names consist of ASCII letters, digits and underscores."));
         }
         let inner = of(context, column, &format!("{name}_{}", column.name()))?;
         fields.push(if column.is_nullable() {
@@ -123,13 +123,13 @@ fn of(context: &mut Context, field: &Field, name: &str) -> Result<Value> {
             Struct(entry) if entry.len() == 2 && *entry[0].data_type() == Utf8 => {
                 json!({"type": "map", "values": nullable(context, &entry[1], name)?})
             }
-            _ => return Err(no_values(field, "Keys of maps are texts in Avro.")),
+            _ => return Err(no_values(field, "Avro map keys must be strings.")),
         },
         _ => return Err(no_values(field, "CAST it to STRING.")),
     })
 }
 
 fn no_values(field: &Field, hint: &str) -> Error {
-    let what = format!("Avro has no values of type {} (column '{}')", types::name(field.data_type()), field.name());
+    let what = format!("Avro does not support type {} (column '{}')", types::name(field.data_type()), field.name());
     Error::new(Code::Unsupported, what).with_hint(hint)
 }

@@ -101,7 +101,7 @@ fn a_column_of_another_type_is_refused_by_name() {
     };
     assert!(
         refused(Field::new("tags", DataType::Int32, true))
-            .starts_with("column tags: the records have values of type array, which are no INT")
+            .starts_with("column tags: Avro type array cannot be read as INT")
     );
     assert!(refused(Field::new("colour", DataType::Boolean, true)).contains("column colour: "));
     let missing = refused(Field::new("later", DataType::Int32, false));
@@ -157,14 +157,14 @@ fn records_of_other_fields_are_malformed_and_may_be_skipped() {
         Arc::new(Columns::new(vec![Field::new("id", DataType::Int64, false), Field::new("s", DataType::Utf8, true)]));
     let good = vec![2, 2, 2, b'a'];
     for (bad, reason) in [
-        (vec![2, 2, 2, b'a', 7], "the record goes on behind the last column"),
-        (vec![2, 2, 200, 1, b'a'], "column s: the record ends within a value"),
-        (vec![2, 8], "column s: there is no branch 4 among 2"),
-        (vec![2, 2, 2, 0xff], "column s: what is not in UTF-8 is no STRING"),
+        (vec![2, 2, 2, b'a', 7], "the record has trailing bytes after the last column"),
+        (vec![2, 2, 200, 1, b'a'], "column s: the record ends in the middle of a value"),
+        (vec![2, 8], "column s: union or enum index 4 is out of range for 2 alternatives"),
+        (vec![2, 2, 2, 0xff], "column s: non-UTF-8 data is not a valid STRING"),
     ] {
         let records = [good.clone(), bad.clone(), good.clone()];
         let error = read(&records, Arc::clone(&schema), &[]).err().unwrap();
-        assert_eq!(error.message, "record 1 does not decode");
+        assert_eq!(error.message, "record 1 could not be decoded");
         assert!(error.detail.as_ref().unwrap().starts_with(reason), "{error:?}");
         let decoded = read(&records, Arc::clone(&schema), &[IGNORES]).unwrap();
         assert_eq!(

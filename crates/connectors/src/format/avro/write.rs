@@ -76,7 +76,7 @@ impl Put {
         let target = schema.of(id);
         let misfit = || {
             let column = types::name(of);
-            DecodeError::of(format!("the table has a {column}, which the schema wants as {}", target.kind.name()))
+            DecodeError::of(format!("type {column} cannot be written as Avro type {}", target.kind.name()))
         };
         let size = if let Kind::Fixed(size) = &target.kind { Some(*size) } else { None };
         let is_text = matches!(of, DataType::Utf8 | DataType::Utf8View);
@@ -113,7 +113,9 @@ impl Put {
                                 json::write_default(schema, field.of, default, &mut bytes)
                                     .map(|()| FieldSource::Default(bytes))
                             }
-                            None => Err(DecodeError::of("the table has no such column, and the schema no default")),
+                            None => Err(DecodeError::of(
+                                "the table has no such column, and the schema has no default for it",
+                            )),
                         },
                     };
                     put.map(|put| (field.name.clone(), put)).map_err(|flaw| flaw.within(&field.name))
@@ -185,7 +187,7 @@ impl Put {
                 let value = integer(array, row).and_then(|value| value.checked_mul(*times));
                 let value = value.map(|value| value.div_euclid(*per));
                 let fits = value.filter(|value| !is_int || i32::try_from(*value).is_ok());
-                push_long(fits.ok_or_else(|| DecodeError::of("a value is out of the range that the schema has"))?, out);
+                push_long(fits.ok_or_else(|| DecodeError::of("a value is out of range for the schema's type"))?, out);
             }
             Self::Float => out.extend_from_slice(&array.as_primitive::<Float32Type>().value(row).to_le_bytes()),
             Self::Double => {
@@ -201,7 +203,7 @@ impl Put {
                 let text = text(array, row);
                 let symbol = symbols.get(text);
                 push_long(
-                    *symbol.ok_or_else(|| DecodeError::of(format!("'{text}' is no symbol of the schema's enum")))?,
+                    *symbol.ok_or_else(|| DecodeError::of(format!("'{text}' is not a symbol of the schema's enum")))?,
                     out,
                 );
             }
@@ -211,7 +213,7 @@ impl Put {
                     None => push_bytes(bytes, out),
                     Some(size) if *size == bytes.len() => out.extend_from_slice(bytes),
                     Some(size) => {
-                        return Err(DecodeError::of(format!("the schema has {size} bytes, not {}", bytes.len())));
+                        return Err(DecodeError::of(format!("the schema requires {size} bytes, not {}", bytes.len())));
                     }
                 }
             }
@@ -272,11 +274,11 @@ fn uuid(text: &str) -> Result<[u8; 16], DecodeError> {
 }
 
 fn only_null() -> DecodeError {
-    DecodeError::of("a value where the schema allows only null")
+    DecodeError::of("the value is not NULL, but the schema allows only null")
 }
 
 fn missing() -> DecodeError {
-    DecodeError::of("a NULL, which the schema does not have")
+    DecodeError::of("the value is NULL, which the schema does not allow")
 }
 
 /// The elements of an array or map come behind their count, and a zero behind them; of none there is only that.
@@ -305,7 +307,7 @@ fn push_decimal(unscaled: i128, size: Option<usize>, out: &mut Vec<u8>) -> Resul
             out.extend(std::iter::repeat_n(sign, size.saturating_sub(16)));
             out.extend_from_slice(&bytes[16 - size.min(16)..]);
         }
-        Some(_) => return Err(DecodeError::of("a value has more digits than the schema has room for")),
+        Some(_) => return Err(DecodeError::of("a decimal value is too large for the schema's fixed size")),
     }
     Ok(())
 }

@@ -172,7 +172,7 @@ impl EnvelopeReader {
             Some(op) => Operation::of_debezium(&unquoted(op))?,
             None if payload.is_some_and(has_op) => {
                 let hint = format!("These events include their schema: set '{DEBEZIUM_SCHEMA}' = 'true'.");
-                return Err(DecodeError::of("the record has no 'op', but a 'payload'").of_table().with_hint(hint));
+                return Err(DecodeError::of("the record has a 'payload' but no 'op'").of_table().with_hint(hint));
             }
             None if is_debezium_notice(&member_names(text)?) => Operation::Notice,
             None => return Err(DecodeError::of("the record has no 'op'")),

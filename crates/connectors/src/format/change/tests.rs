@@ -98,7 +98,7 @@ fn assert_warnings(fields: Vec<Field>, given: Options<'_>, records: &[&str], exp
 fn assert_never_skipped(fields: Vec<Field>, given: Options<'_>, records: &[&str], reason: &str) -> Error {
     let error = decode(fields, &[given, &[IGNORES]].concat(), records).err().expect("an error");
     assert_eq!(error.code, Code::MalformedRecord);
-    assert_eq!(error.message, format!("record {} does not decode", records.len() - 1));
+    assert_eq!(error.message, format!("record {} could not be decoded", records.len() - 1));
     assert!(error.detail.as_ref().unwrap().starts_with(reason), "{error:?}");
     error
 }
@@ -169,7 +169,7 @@ fn events_are_not_skipped_because_the_schema_option_is_wrong() {
     let event = r#"{"after":{"id":1},"op":"c"}"#;
     let wrapped = format!(r#"{{"schema":{{}},"payload":{event}}}"#);
     for error in [
-        assert_never_skipped(all(), &[], &[&wrapped], "the record has no 'op', but a 'payload'"),
+        assert_never_skipped(all(), &[], &[&wrapped], "the record has a 'payload' but no 'op'"),
         assert_never_skipped(all(), &[(DEBEZIUM_SCHEMA, "true")], &[event], "the record has no 'payload'"),
     ] {
         assert!(error.hint.unwrap().contains(DEBEZIUM_SCHEMA));

@@ -46,9 +46,9 @@ impl HeaderCheck {
         if positions.is_sorted_by_key(|(_, in_file)| in_file) {
             return Ok(positions.iter().any(|(in_table, in_file)| in_table != in_file).then_some(MISPLACED_COLUMN));
         }
-        Err(Error::new(Code::MalformedRecord, "the columns are in another order than those of the table")
+        Err(Error::new(Code::MalformedRecord, "the column order of the file differs from that of the table")
             .with_detail(format!("The first line has {}; the table has {}.", names.join(", "), columns.join(", ")))
-            .with_hint("Columns of CSV are found by their place: declare them in the order of the file."))
+            .with_hint("CSV columns are matched by position: declare them in the order of the file."))
     }
 
     /// The names in a header, in lower case, or `None` if it cannot be parsed.

@@ -115,7 +115,7 @@ fn padded_strings_are_quoted_if_the_table_trims_spaces() {
 #[test]
 fn a_sink_rejects_values_that_the_table_would_read_differently() {
     let cases: [(&str, Options<'_>, &str); 3] = [
-        (r#"["NULL","x"]"#, &[("csv.null-literal", "NULL")], "a part of column 'a' equals the null literal 'NULL'"),
+        (r#"["NULL","x"]"#, &[("csv.null-literal", "NULL")], "an element of column 'a' equals the null literal 'NULL'"),
         (
             r#"["{1}","{2}"]"#,
             &[("csv.postgresql-arrays", "true")],
@@ -198,7 +198,7 @@ fn a_header_that_is_empty_or_misplaces_a_column_raises_a_warning() {
     }
     assert!(check("b,c,x").unwrap().unwrap().contains("at another position"));
     assert!(check(",,").unwrap().unwrap().contains("'csv.ignore-empty-rows'"));
-    assert_eq!(check("b,a,x").unwrap_err().message, "the columns are in another order than those of the table");
+    assert_eq!(check("b,a,x").unwrap_err().message, "the column order of the file differs from that of the table");
 }
 
 #[test]

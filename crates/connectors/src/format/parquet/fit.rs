@@ -207,7 +207,7 @@ fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Arra
         return Ok(counts.unary::<_, Int64Type>(|count| count.div_euclid(from / to)));
     }
     counts.try_unary(|count| {
-        count.checked_mul(to / from).ok_or_else(|| DecodeError::of("a time lies beyond the years of its type"))
+        count.checked_mul(to / from).ok_or_else(|| DecodeError::of("a date/time value is out of range for its type"))
     })
 }
 
@@ -216,7 +216,11 @@ fn cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, DecodeError> {
 }
 
 fn misfit(values: &ArrayRef, wanted: &DataType) -> DecodeError {
-    DecodeError::of(format!("the file has {}, the table {}", types::name(values.data_type()), types::name(wanted)))
+    DecodeError::of(format!(
+        "the file has type {}, but the table declares {}",
+        types::name(values.data_type()),
+        types::name(wanted)
+    ))
 }
 
 pub(super) fn flaw(error: ArrowError) -> DecodeError {

@@ -46,7 +46,7 @@ impl Reader {
         let unchecked: Fields = wanted.fields().iter().filter(has_nanoseconds).cloned().collect();
         if !unchecked.is_empty() {
             // A first pass in microseconds fails on the timestamps that nanoseconds cannot hold.
-            let copy = file.try_clone().map_err(|error| Error::io("cannot read on", &error))?;
+            let copy = file.try_clone().map_err(|error| Error::io("could not read the file", &error))?;
             let mut first_pass = Self::with_metadata(copy, coarse, Arc::new(Schema::new(unchecked)), skip, rows_max)?;
             while first_pass.next()?.is_some() {}
         }
@@ -133,14 +133,15 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T> {
     let why = match catch_unwind(AssertUnwindSafe(read)) {
         Ok(Ok(read)) => return Ok(read),
         Ok(Err(ParquetError::External(error))) => match error.downcast::<std::io::Error>() {
-            Ok(error) if error.raw_os_error().is_some() => return Err(Error::io("cannot read on", &error)),
+            Ok(error) if error.raw_os_error().is_some() => return Err(Error::io("could not read the file", &error)),
             Ok(error) => error.to_string(),
             Err(error) => error.to_string(),
         },
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "its parts contradict each other".to_owned(),
+        Err(_) => "its structure is inconsistent".to_owned(),
     };
-    Err(Error::new(Code::MalformedRecord, "it cannot be read as Parquet")
-        .with_detail(why)
-        .with_hint("It may be of another format, damaged, or not written to its end; Brotli and LZO are not unpacked."))
+    Err(Error::new(Code::MalformedRecord, "it cannot be read as Parquet").with_detail(why).with_hint(
+        "The file may be in another format, corrupt or incomplete. Brotli and LZO compression are not \
+             supported.",
+    ))
 }

@@ -87,12 +87,12 @@ fn columns_are_found_by_name_and_take_only_what_they_can_hold() {
     );
     for (column, detail) in [
         (field("big", DataType::Int32), "column big: Can't cast value 1099511627776 to type Int32"),
-        (field("half", DataType::Int64), "column half: the file has DOUBLE, the table BIGINT"),
-        (field("name", DataType::Int64), "column name: the file has STRING, the table BIGINT"),
+        (field("half", DataType::Int64), "column half: the file has type DOUBLE, but the table declares BIGINT"),
+        (field("name", DataType::Int64), "column name: the file has type STRING, but the table declares BIGINT"),
         (Field::new("big", DataType::Int64, false), "column big: the column is NOT NULL"),
         (
             field("at", DataType::Timestamp(TimeUnit::Nanosecond, None)),
-            "column at: a time lies beyond the years of its type",
+            "column at: a date/time value is out of range for its type",
         ),
     ] {
         let error = read(&file, &[column], 0).unwrap_err();
@@ -302,5 +302,5 @@ fn int96_timestamps_keep_their_nanoseconds_and_never_wrap() {
     let wanted = [field("at", DataType::Timestamp(TimeUnit::Nanosecond, None))];
     assert_eq!(read(&file, &wanted, 0).unwrap(), "{\"at\":\"1970-01-01 00:00:00.123456789\"}\n");
     let error = read(include_bytes!("../../../testdata/formats/pyarrow.parquet"), &wanted, 0).unwrap_err();
-    assert_eq!(error.detail.as_deref(), Some("column at: a time lies beyond the years of its type"));
+    assert_eq!(error.detail.as_deref(), Some("column at: a date/time value is out of range for its type"));
 }

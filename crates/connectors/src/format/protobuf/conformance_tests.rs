@@ -210,12 +210,12 @@ fn floats_enums_and_timestamps_out_of_range_are_rejected() {
     }
     let double = [&[97], 1e300_f64.to_le_bytes().as_slice()].concat();
     let error = decode(&double, &[("ratio", DataType::Float32)], &M).unwrap_err();
-    assert!(error.detail.unwrap().starts_with("column ratio: 1e300 is no FLOAT"));
+    assert!(error.detail.unwrap().starts_with("column ratio: 1e300 is not a valid FLOAT"));
     // Milliseconds in the field of seconds.
     let mut time = vec![42, 7, 8];
     wire::push_varint(1_769_853_600_000, &mut time);
     let error = decode(&time, &[("at", timestamp())], &M).unwrap_err();
-    assert!(error.detail.unwrap().starts_with("column at: second 1769853600000 is no TIMESTAMP(3)"));
+    assert!(error.detail.unwrap().starts_with("column at: second 1769853600000 is not a valid TIMESTAMP(3)"));
 }
 
 #[test]
@@ -339,7 +339,7 @@ fn nanoseconds_outside_a_second_are_malformed() {
     let mut time = vec![42, 6, 16];
     wire::push_varint(2_000_000_000, &mut time);
     let error = decode(&time, &[("at", timestamp())], &M).unwrap_err();
-    assert!(error.detail.unwrap().starts_with("column at: nanosecond 2000000000 is no TIMESTAMP(3)"));
+    assert!(error.detail.unwrap().starts_with("column at: nanosecond 2000000000 is not a valid TIMESTAMP(3)"));
 }
 
 #[test]

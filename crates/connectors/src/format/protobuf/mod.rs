@@ -50,7 +50,7 @@ pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> R
 }
 
 fn refused(message: &MessageDescriptor, flaw: &DecodeError) -> Error {
-    Error::new(Code::Unsupported, format!("the table's columns are not those of message {}", message.full_name()))
+    Error::new(Code::Unsupported, format!("the table's columns do not match message {}", message.full_name()))
         .with_detail(flaw.to_string())
 }
 
@@ -114,9 +114,9 @@ impl Encode for ProtobufEncoder {
         }
         for row in 0..rows.num_rows() {
             let start = out.bytes.len();
-            self.message
-                .write(rows.columns(), row, &self.null, &mut out.bytes)
-                .map_err(|flaw| Error::invalid("a row cannot be written as a message").with_detail(flaw.to_string()))?;
+            self.message.write(rows.columns(), row, &self.null, &mut out.bytes).map_err(|flaw| {
+                Error::invalid("a row cannot be written as a Protobuf message").with_detail(flaw.to_string())
+            })?;
             out.end(start);
         }
         Ok(())

@@ -199,7 +199,7 @@ impl Field {
             }
             _ if is_list || is_map => {
                 let what = if is_map { "map" } else { "repeated field" };
-                return Err(DecodeError::of(format!("a {what} is no {}", types::name(column.data_type()))));
+                return Err(DecodeError::of(format!("a {what} cannot be read as {}", types::name(column.data_type()))));
             }
             _ => Of::new(&field.kind(), column, defaults)?,
         };
@@ -262,8 +262,8 @@ impl Field {
     }
 
     fn written_otherwise(&self) -> DecodeError {
-        DecodeError::of(format!("field {} is written as another type than the message has", self.number))
-            .with_hint("The records were written by another version of the message, or by another message.")
+        DecodeError::of(format!("the wire type of field {} does not match the message definition", self.number))
+            .with_hint("The records were written with another version of the message, or with another message type.")
     }
 
     /// Ends a column behind a message: lists and maps are whole now, and what did not come is missing.
@@ -325,11 +325,8 @@ fn written(kind: &Kind, value: &Value) -> Vec<u8> {
 }
 
 fn misfit(kind: &Kind, column: &Column) -> DecodeError {
-    DecodeError::of(format!(
-        "the message has a field of type {kind:?}, which is no {}",
-        types::name(column.data_type())
-    ))
-    .with_hint("Declare the column with the type that the message has.")
+    DecodeError::of(format!("Protobuf type {kind:?} cannot be read as {}", types::name(column.data_type())))
+        .with_hint("Declare the column with a type that matches the field.")
 }
 
 impl Of {
@@ -419,7 +416,7 @@ impl Of {
             }
             Self::Text => match std::str::from_utf8(input.bytes()?) {
                 Ok(text) => column.push_text(text),
-                Err(_) => return misfits.handle(column, "what is not in UTF-8"),
+                Err(_) => return misfits.handle(column, "non-UTF-8 data"),
             },
             Self::Bytes => column.push_bytes(input.bytes()?),
             Self::Symbol(names) => {
@@ -432,7 +429,7 @@ impl Of {
             }
             _ => return self.nested(input.bytes()?, column, misfits),
         };
-        if fits { Ok(()) } else { misfits.handle(column, "such a value") }
+        if fits { Ok(()) } else { misfits.handle(column, "the value") }
     }
 
     /// Reads what lies behind a length: a message, or an entry of a map.

@@ -78,13 +78,15 @@ fn pool(spec: &ConnectorSpec) -> Result<DescriptorPool> {
             let mut resolver = ChainFileResolver::new();
             resolver.add(Named(INLINE.to_owned(), text.to_owned()));
             compiled(INLINE, resolver).map_err(|error| {
-                Error::invalid(format!("option '{TEXT}' is no definition of messages")).with_detail(located(&error))
+                Error::invalid(format!("option '{TEXT}' is not a valid Protobuf schema")).with_detail(located(&error))
             })
         }
         (None, Some(path)) => from_file(Path::new(path.strip_prefix("file://").unwrap_or(path)), &Bounds::of(spec)),
-        _ => Err(Error::invalid(format!("format 'protobuf' needs one of the options '{FILE}' and '{TEXT}'")).with_hint(
-            "There are no Java classes here: name the .proto file that defines the message, or a descriptor set of it, or write its text.",
-        )),
+        _ => Err(Error::invalid(format!("format 'protobuf' needs one of the options '{FILE}' and '{TEXT}'"))
+            .with_hint(
+                "Java classes cannot be loaded. Specify the .proto file or descriptor set that defines the message, \
+             or give the schema inline.",
+            )),
     }
 }
 
@@ -120,12 +122,14 @@ fn from_file(path: &Path, bounds: &Bounds) -> Result<DescriptorPool> {
         _ => Error::io(format!("cannot read {}", path.display()), &error),
     })?;
     let refused = |error: &dyn std::fmt::Display| {
-        Error::invalid(format!("{} is no definition of messages", path.display())).with_detail(error.to_string())
+        Error::invalid(format!("{} is not a valid Protobuf schema", path.display())).with_detail(error.to_string())
     };
     if path.extension().is_none_or(|extension| extension != "proto") {
         return decode_set(&bytes).map_err(|error| {
-            refused(&error)
-                .with_hint("A .proto file ends in .proto; a set comes from `protoc --include_imports -o FILE`.")
+            refused(&error).with_hint(
+                "The name of a source file must end in .proto. Create a descriptor set with `protoc \
+                     --include_imports -o FILE`.",
+            )
         });
     }
     // What it imports lies beside it, or beside one of the folders around it.

@@ -174,19 +174,21 @@ fn what_does_not_fit_is_told_by_name() {
     let n = || Field::new("n", DataType::Int32, true);
     assert!(
         refused(Field::new("n", DataType::Boolean, true), &simple(&[]))
-            .contains("column n: the message has a field of type int32")
+            .contains("column n: Protobuf type int32 cannot be read")
     );
     assert!(
         refused(Field::new("x", DataType::Int32, true), &simple(&[])).contains("column x: message M has no such field")
     );
     assert!(refused(n(), &[("protobuf.schema", SIMPLE), (CLASS, "N")]).contains("no message 'N' (It has M.)"));
     assert!(refused(n(), &[(CLASS, "M")]).contains("needs one of the options"));
-    assert!(refused(n(), &[("protobuf.schema", "message {"), (CLASS, "M")]).contains("no definition of messages"));
+    assert!(refused(n(), &[("protobuf.schema", "message {"), (CLASS, "M")]).contains("not a valid Protobuf schema"));
     assert!(refused(n(), &[("protobuf.schema-file", "/no/such.proto"), (CLASS, "M")]).contains("does not exist"));
     let schema = Arc::new(Schema::new(vec![n()]));
     let error = read(&[vec![8, 1], vec![10, 1, 0]], Arc::clone(&schema), &simple(&[])).err().unwrap();
-    assert_eq!(error.message, "message 1 does not decode");
-    assert!(error.detail.unwrap().starts_with("column n: field 1 is written as another type than the message has"));
+    assert_eq!(error.message, "message 1 could not be decoded");
+    assert!(
+        error.detail.unwrap().starts_with("column n: the wire type of field 1 does not match the message definition")
+    );
     assert_eq!(read(&[vec![8, 1], vec![10, 1, 0]], schema, &simple(&[IGNORES])).unwrap().skipped, 1);
 }
 

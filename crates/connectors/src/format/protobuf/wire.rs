@@ -30,7 +30,7 @@ pub(super) fn wire_type(kind: &Kind) -> u8 {
 pub(super) struct Input<'a>(pub(super) &'a [u8]);
 
 fn ends() -> DecodeError {
-    DecodeError::of("the message ends within a value")
+    DecodeError::of("the message ends in the middle of a value")
 }
 
 impl<'a> Input<'a> {
@@ -48,7 +48,7 @@ impl<'a> Input<'a> {
                 return Ok(value);
             }
         }
-        Err(if self.0.len() < 10 { ends() } else { DecodeError::of("a number has more than ten bytes") })
+        Err(if self.0.len() < 10 { ends() } else { DecodeError::of("a varint is longer than ten bytes") })
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
@@ -71,7 +71,7 @@ impl<'a> Input<'a> {
         let tag = self.varint()?;
         match u32::try_from(tag >> 3) {
             Ok(number @ 1..) => Ok((number, (tag & 7) as u8)),
-            _ => Err(DecodeError::of("a field has no number")),
+            _ => Err(DecodeError::of("a field number is invalid")),
         }
     }
 
@@ -106,7 +106,7 @@ impl<'a> Input<'a> {
                 }
             },
             GROUP => Err(DecodeError::of(format!("nested deeper than {DEPTH_MAX} levels"))),
-            _ => Err(DecodeError::of("a value is written in a way that Protobuf does not have")),
+            _ => Err(DecodeError::of("a value has an invalid wire type")),
         }
     }
 }

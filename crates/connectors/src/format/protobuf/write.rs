@@ -161,7 +161,7 @@ impl Message {
 }
 
 fn misfit(kind: &Kind, of: &DataType) -> DecodeError {
-    DecodeError::of(format!("the table has a {}, the message a field of type {kind:?}", types::name(of)))
+    DecodeError::of(format!("type {} cannot be written as Protobuf type {kind:?}", types::name(of)))
 }
 
 impl Field {
@@ -406,7 +406,7 @@ impl Put {
                 prefix_length(start, out);
             }
             Self::Json(json) => push_bytes(&json.encode(text(column, row))?, out),
-            Self::Map(_) => return Err(DecodeError::of("a map cannot lie in a list")),
+            Self::Map(_) => return Err(DecodeError::of("a map cannot be an element of a repeated field")),
         }
         Ok(())
     }

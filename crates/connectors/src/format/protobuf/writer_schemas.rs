@@ -50,10 +50,10 @@ impl WriterSchemas {
             return Ok(None);
         }
         if spec.text(SCHEMA_IDS).is_some() {
-            return Err(Error::invalid(format!("the options '{PREFIX}.url' and '{SCHEMA_IDS}' exclude each other"))
-                .with_hint(
-                    "Remove one of them. With a registry, the schemas of the table's message need not be listed.",
-                ));
+            return Err(Error::invalid(format!(
+                "the options '{PREFIX}.url' and '{SCHEMA_IDS}' are mutually exclusive"
+            ))
+            .with_hint("Remove one of them. With a registry, the schemas of the table's message need not be listed."));
         }
         let cache = SchemaCache::new(Registry::new(spec, PREFIX)?, SchemaType::Protobuf, io);
         Ok(Some(Self { message: message.clone(), columns: columns.clone(), cache }))

@@ -136,9 +136,9 @@ impl<T: Send + 'static> Task<T> {
     }
 
     pub(in crate::format) async fn done(&mut self) -> Result<T> {
-        (&mut self.0)
-            .await
-            .map_err(|error| Error::internal("the schema registry was not asked").with_detail(error.to_string()))
+        (&mut self.0).await.map_err(|error| {
+            Error::internal("the schema registry request was interrupted").with_detail(error.to_string())
+        })
     }
 }
 

@@ -122,7 +122,7 @@ pub(super) fn subject(spec: &ConnectorSpec) -> Result<(String, bool)> {
             "a table that is written as '{format}' needs the option '{format}.subject'"
         ))
         .with_hint(
-            "It is the name under which the schema is registered: for a topic mostly the topic's, and '-value'.",
+            "It is the name under which the schema is registered, usually the topic name followed by '-value'.",
         ));
     };
     let adds = Settings { spec, prefix: format }.either("auto.register.schemas", "auto.register.schemas");
@@ -145,8 +145,10 @@ impl Registry {
         let urls = settings.option("url").or_else(|| settings.option("schema-registry.url"));
         let addresses = address::parse(&format!("{prefix}.url"), urls.unwrap_or_default())?;
         if addresses.is_empty() {
-            return Err(Error::invalid(format!("format '{}' needs the option '{prefix}.url'", name(spec)))
-                .with_hint("It names the schema registry: http://host:8081, or several of one, with commas."));
+            return Err(Error::invalid(format!("format '{}' needs the option '{prefix}.url'", name(spec))).with_hint(
+                "Set it to the schema registry's URL, such as http://host:8081. Separate several URLs of \
+                     one registry with commas.",
+            ));
         }
         let configured = login(settings)?;
         // A login in one address also serves the addresses that have none.
@@ -261,7 +263,7 @@ impl Registry {
             };
             let pause = backoff.failed();
             if backoff.is_news() {
-                warn!(%error, "the schema registry does not answer, trying again");
+                warn!(%error, "the schema registry is unavailable, retrying");
             }
             tokio::time::sleep(pause).await;
         }
@@ -277,23 +279,23 @@ impl Registry {
             request = request.header(AUTHORIZATION, login);
         }
         let request = request.body(Full::new(body));
-        let request =
-            request.map_err(|error| Error::invalid(format!("{url} is no address")).with_detail(error.to_string()))?;
+        let request = request
+            .map_err(|error| Error::invalid(format!("{url} is not a valid URL")).with_detail(error.to_string()))?;
         let away = |error: &dyn std::error::Error| {
             let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-            Error::unavailable(format!("no answer from {url}")).with_detail(format!("{error}{cause}"))
+            Error::unavailable(format!("no response from {url}")).with_detail(format!("{error}{cause}"))
         };
         let answer = async {
             let answer = self.client.request(request).await.map_err(|error| away(&error))?;
             let status = answer.status();
             let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
             let body = body.map_err(|error| {
-                Error::unavailable(format!("no whole answer from {url}")).with_detail(error.to_string())
+                Error::unavailable(format!("incomplete response from {url}")).with_detail(error.to_string())
             })?;
             Ok::<_, Error>((status, body.to_bytes()))
         };
         let answer = tokio::time::timeout(ANSWER_AFTER_MAX, answer).await;
-        let (status, body) = answer.map_err(|_| Error::unavailable(format!("no answer from {url} in time")))??;
+        let (status, body) = answer.map_err(|_| Error::unavailable(format!("the request to {url} timed out")))??;
         classify(method, url, status, &body)
     }
 }
@@ -310,15 +312,15 @@ fn classify(method: &Method, url: &str, status: StatusCode, body: &[u8]) -> Resu
     }
     let excerpt: String = String::from_utf8_lossy(body).chars().take(500).collect();
     if status.is_success() || status.is_redirection() || status == StatusCode::NOT_FOUND {
-        let error = Error::invalid(format!("{url} answers {status}, but not as a schema registry does"));
+        let error = Error::invalid(format!("{url} returned {status}, but not a schema registry response"));
         return Ok(Response::Foreign(
             error.with_detail(excerpt).with_hint("Check the registry's address, including its path."),
         ));
     }
-    let what = format!("the schema registry answers {status} to {method} {url}");
+    let what = format!("the schema registry returned {status} for {method} {url}");
     Err(match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Error::new(Code::FailedPrecondition, what)
-            .with_hint("Name the user with 'basic-auth.user-info', or a token with 'bearer-auth.token'."),
+            .with_hint("Provide credentials with 'basic-auth.user-info', or a token with 'bearer-auth.token'."),
         StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => Error::unavailable(what),
         status if status.is_server_error() => Error::unavailable(what),
         StatusCode::CONFLICT => Error::new(Code::FailedPrecondition, what)
@@ -336,8 +338,9 @@ fn escaped(text: &str) -> String {
 
 fn secret(text: String) -> Result<HeaderValue> {
     let value = HeaderValue::try_from(text);
-    let mut value =
-        value.map_err(|_| Error::invalid("the login of the schema registry has a line break or the like"))?;
+    let mut value = value.map_err(|_| {
+        Error::invalid("the schema registry credentials contain an invalid character, such as a line break")
+    })?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -364,7 +367,7 @@ fn tls(settings: Settings<'_>, is_secure: bool) -> Result<ClientConfig> {
             let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
             let certificates = certificates.map_err(|error| no_pem(path, &error))?;
             if roots.add_parsable_certificates(certificates).0 == 0 {
-                return Err(no_pem(path, &"there is no certificate in it"));
+                return Err(no_pem(path, &"it contains no certificate"));
             }
         }
         None if is_secure => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
@@ -382,8 +385,8 @@ fn tls(settings: Settings<'_>, is_secure: bool) -> Result<ClientConfig> {
 }
 
 fn no_pem(path: &str, error: &dyn std::fmt::Display) -> Error {
-    Error::invalid(format!("{path} has no certificates in PEM")).with_detail(error.to_string()).with_hint(
-        "Java's stores are not read: `keytool -importkeystore -srckeystore OLD -destkeystore new.p12 -deststoretype pkcs12`, then \
-         `openssl pkcs12 -in new.p12 -nodes -out new.pem`.",
+    Error::invalid(format!("{path} contains no PEM certificates")).with_detail(error.to_string()).with_hint(
+        "Java key stores are not supported. Convert one with `keytool -importkeystore -srckeystore OLD \
+         -destkeystore new.p12 -deststoretype pkcs12`, then `openssl pkcs12 -in new.p12 -nodes -out new.pem`.",
     )
 }

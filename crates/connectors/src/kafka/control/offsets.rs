@@ -175,10 +175,11 @@ async fn with_defaults(
         _ if is_named || source.is_restored => OffsetAt::Earliest,
         _ => {
             let group = group(table, name);
-            return Err(Error::not_found(format!("consumer group '{group}' has no offset in partition {first}")).with_hint(
-                "Say where to begin: 'scan.startup.mode' = 'earliest-offset' or 'latest-offset', or 'properties.auto.offset.reset' for \
-                 partitions in which the group has none.",
-            ));
+            return Err(Error::not_found(format!("consumer group '{group}' has no offset in partition {first}"))
+                .with_hint(
+                    "Set 'scan.startup.mode' = 'earliest-offset' or 'latest-offset', or set \
+                 'properties.auto.offset.reset' for partitions without a committed offset.",
+                ));
         }
     };
     from.extend(look_up(client, &missing, at).await?);

@@ -176,7 +176,7 @@ pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink
     let interval = options.checkpoint_interval_ms;
     if let (None, Some(table)) = (interval, crate::endless_table(job)) {
         return Err(Error::invalid(format!("without checkpoints nothing would be committed to {}", sink.place))
-            .with_detail(format!("table {table} has no end, and the broker aborts a transaction after {timeout} ms"))
+            .with_detail(format!("table {table} is unbounded, and the broker aborts a transaction after {timeout} ms"))
             .with_hint(
                 "SET 'execution.checkpointing.interval' = '10 s', or write with 'sink.delivery-guarantee' = 'at-least-once'.",
             ));
@@ -184,7 +184,10 @@ pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink
     if interval.is_some_and(|interval| interval >= timeout) {
         let what = format!("transactions to {} would time out between two checkpoints", sink.place);
         return Err(Error::invalid(what)
-            .with_detail(format!("'properties.{TIMEOUT}' is {timeout}, the interval {} ms", interval.unwrap_or(0)))
+            .with_detail(format!(
+                "'properties.{TIMEOUT}' is {timeout}, and the checkpoint interval is {} ms",
+                interval.unwrap_or(0)
+            ))
             .with_hint(format!("Take checkpoints more often, or raise 'properties.{TIMEOUT}'.")));
     }
     let allowed = match client.broker_setting("transaction.max.timeout.ms").await {
@@ -195,9 +198,12 @@ pub(super) async fn check(client: &Client, job: &JobRecord, sink: &CommittedSink
     };
     match allowed {
         Some(allowed) if allowed < timeout => {
-            Err(Error::invalid(format!("the broker does not allow transactions to {} to take so long", sink.place))
-                .with_detail(format!("'properties.{TIMEOUT}' is {timeout}, its transaction.max.timeout.ms {allowed}"))
-                .with_hint("Lower the one, or raise the other."))
+            Err(Error::invalid(format!("the timeout of transactions to {} exceeds the broker's maximum", sink.place))
+                .with_detail(format!(
+                    "'properties.{TIMEOUT}' is {timeout}, and the broker's transaction.max.timeout.ms is \
+                     {allowed}"
+                ))
+                .with_hint("Lower the table's timeout, or raise the broker's maximum."))
         }
         _ => Ok(()),
     }

@@ -156,20 +156,22 @@ fn write_plainly(table: &mut ConnectorSpec) -> Result<(), Refusal> {
     for key in long {
         let plain = key[VALUE.len()..].to_owned();
         if table.options.contains_key(&plain) {
-            let error = Error::invalid(format!("options '{plain}' and '{key}' say the same"));
-            return Err(unwanted(&key, error.with_hint("Leave one of them out.")));
+            let error = Error::invalid(format!("options '{plain}' and '{key}' are synonyms and cannot both be set"));
+            return Err(unwanted(&key, error.with_hint("Remove one of them.")));
         }
         let value = table.options.remove(&key).unwrap_or_default();
         table.options.insert(plain, value);
     }
     if table.text("format").is_none() {
         let error = Error::invalid(format!("connector '{}' needs the option 'value.format'", table.kind));
-        return Err(Refusal::of_table(error.with_hint("For example 'json'. 'format' means the same.")));
+        return Err(Refusal::of_table(
+            error.with_hint("Set it to a format such as 'json'. The option 'format' is a synonym."),
+        ));
     }
     for key in ["format", KEY_FORMAT] {
         if let Some(name) = table.text(key).filter(|name| formats::find(name).is_none()) {
             let known: Vec<&str> = formats::ALL.iter().map(|format| format.name).collect();
-            let error = Error::invalid(format!("there is no format '{name}'"));
+            let error = Error::invalid(format!("unknown format '{name}'"));
             return Err(Refusal::of_option(key, error.with_hint(format!("Formats are {}.", known.join(", ")))));
         }
     }
@@ -182,7 +184,7 @@ fn check_keys(table: &Declared<'_>) -> Result<(), Refusal> {
     if is_upsert && table.primary_key.is_empty() {
         let error = Error::invalid("an 'upsert-kafka' table needs a PRIMARY KEY");
         return Err(Refusal::of_table(
-            error.with_hint("Declare PRIMARY KEY (…) NOT ENFORCED: it is the records' key."),
+            error.with_hint("Declare PRIMARY KEY (…) NOT ENFORCED: it defines the record key."),
         ));
     }
     let named = if is_upsert { table.primary_key.clone() } else { names(connector.text(KEY_FIELDS)) };
@@ -191,32 +193,37 @@ fn check_keys(table: &Declared<'_>) -> Result<(), Refusal> {
         |option: &str, what: String, hint: &str| Refusal::of_option(option, Error::invalid(what).with_hint(hint));
     let of_values = connector.text("format").and_then(formats::find);
     if let Some(changes) = of_values.filter(|format| is_upsert && format.has_changes) {
-        let what = format!("'upsert-kafka' has the newest row of each key, and no changes as '{}'", changes.name);
+        let what = format!(
+            "'upsert-kafka' stores the latest row of each key and does not support changelog format '{}'",
+            changes.name
+        );
         return Err(refused("format", what, "Read and write changes with 'connector' = 'kafka'."));
     }
     match format {
         None if is_upsert => {
             let error = Error::invalid(format!("connector '{}' needs the option '{KEY_FORMAT}'", connector.kind));
-            return Err(Refusal::of_table(error.with_hint("For example 'json', or 'raw' for a key of one column.")));
+            return Err(Refusal::of_table(
+                error.with_hint("Use a format such as 'json', or 'raw' for a single-column key."),
+            ));
         }
         None if !named.is_empty() => {
             return Err(refused(
                 KEY_FIELDS,
-                format!("option '{KEY_FIELDS}' goes with '{KEY_FORMAT}' only"),
-                "Say how keys are written: 'key.format' = 'json'.",
+                format!("option '{KEY_FIELDS}' requires '{KEY_FORMAT}'"),
+                "Specify the key format, for example 'key.format' = 'json'.",
             ));
         }
         Some(_) if named.is_empty() => {
             return Err(refused(
                 KEY_FORMAT,
-                format!("option '{KEY_FORMAT}' goes with '{KEY_FIELDS}' only"),
-                "Name the key's columns: 'key.fields' = 'a;b'.",
+                format!("option '{KEY_FORMAT}' requires '{KEY_FIELDS}'"),
+                "List the key columns, for example 'key.fields' = 'a;b'.",
             ));
         }
         Some(format) if formats::find(format).is_some_and(|format| format.has_changes) => {
             return Err(refused(
                 KEY_FORMAT,
-                format!("a key has no changes, as '{format}' would have"),
+                format!("changelog format '{format}' cannot be used for keys"),
                 "Use 'json', for example.",
             ));
         }
@@ -225,17 +232,21 @@ fn check_keys(table: &Declared<'_>) -> Result<(), Refusal> {
     let prefix = connector.text(KEY_PREFIX).unwrap_or_default();
     for name in &named {
         if !table.columns.iter().any(|column| column.field.name() == name) {
-            let what = format!("option '{KEY_FIELDS}' names column '{name}', which the table does not store");
+            let what = format!("option '{KEY_FIELDS}' names '{name}', which is not a physical column of the table");
             return Err(refused(KEY_FIELDS, what, "Name columns that are declared with a type, and without METADATA."));
         }
         if !name.starts_with(prefix) {
-            let what = format!("column '{name}' of the key does not begin with '{prefix}'");
-            return Err(refused(KEY_PREFIX, what, "All columns of the key begin with 'key.fields-prefix'."));
+            let what = format!("key column '{name}' does not begin with '{prefix}'");
+            return Err(refused(KEY_PREFIX, what, "The names of all key columns must begin with 'key.fields-prefix'."));
         }
     }
     if !prefix.is_empty() && !is_without_key(connector) {
-        let what = format!("option '{KEY_PREFIX}' goes with '{VALUE_FIELDS}' = 'EXCEPT_KEY' only");
-        return Err(refused(KEY_PREFIX, what, "Values would have the columns of the key too, under these names."));
+        let what = format!("option '{KEY_PREFIX}' requires '{VALUE_FIELDS}' = 'EXCEPT_KEY'");
+        return Err(refused(
+            KEY_PREFIX,
+            what,
+            "Otherwise record values would also contain the key columns, under their prefixed names.",
+        ));
     }
     Ok(())
 }
@@ -249,17 +260,21 @@ fn check_sink(table: &ConnectorSpec) -> Result<(), Refusal> {
         Some("round-robin") => {
             return refused(
                 PARTITIONER,
-                "'round-robin' does not go with keys",
-                "Leave 'key.fields' out, or the partitioner.",
+                "'round-robin' cannot be used with record keys",
+                "Remove 'key.fields' or 'sink.partitioner'.",
             );
         }
         Some(_) => {
-            let hint = "It takes 'default', 'fixed' or 'round-robin'; Java classes do not run here.";
-            return refused(PARTITIONER, "there is no such partitioner", hint);
+            let hint = "Use 'default', 'fixed' or 'round-robin'. Java classes cannot be loaded.";
+            return refused(PARTITIONER, "unknown partitioner", hint);
         }
     }
     if table.integer(WRITERS, 1).is_ok_and(|writers| writers == 0) {
-        return refused(WRITERS, "a sink needs a subtask", "Leave 'sink.parallelism' out, or set it to 1 or more.");
+        return refused(
+            WRITERS,
+            "the sink parallelism must be at least 1",
+            "Remove 'sink.parallelism', or set it to 1 or more.",
+        );
     }
     let flush =
         |key: &str, value: Result<u64>| value.map(|value| value > 0).map_err(|error| Refusal::of_option(key, error));
@@ -268,8 +283,8 @@ fn check_sink(table: &ConnectorSpec) -> Result<(), Refusal> {
         let set = if rows { FLUSH_ROWS } else { FLUSH_INTERVAL };
         return refused(
             set,
-            "'sink.buffer-flush.max-rows' and 'sink.buffer-flush.interval' go together",
-            "Set both, or none.",
+            "'sink.buffer-flush.max-rows' and 'sink.buffer-flush.interval' must be set together",
+            "Set both or neither.",
         );
     }
     Ok(())

@@ -11,22 +11,22 @@ pub(super) const SEMANTIC: &str = "sink.semantic";
 const TOPIC: OptionSpec = OptionSpec::optional(
     super::TOPIC,
     OptionKind::Text,
-    "topics, separated by ';'; a sink of several needs the metadata column `topic`",
+    "topics, separated by ';'; a sink with several topics needs the metadata column `topic`",
 );
 const PATTERN: OptionSpec = OptionSpec::optional(
     super::PATTERN,
     OptionKind::Text,
-    "instead: a regular expression that matches the whole names of topics, those that come later too",
+    "instead of 'topic': a regular expression that matches whole topic names, including topics created later",
 );
 const BROKERS: OptionSpec = OptionSpec::required(
     "properties.bootstrap.servers",
     OptionKind::Text,
-    "brokers to ask first: `host:port,host:port`",
+    "the bootstrap brokers: `host:port,host:port`",
 );
 const GROUP: OptionSpec = OptionSpec::optional(
     "properties.group.id",
     OptionKind::Text,
-    "source: the consumer group whose offsets are committed with each checkpoint, for people and their tools",
+    "source: the consumer group whose offsets are committed with each checkpoint, for monitoring",
 );
 const RESET: OptionSpec = OptionSpec::optional(
     super::OFFSET_RESET,
@@ -34,10 +34,10 @@ const RESET: OptionSpec = OptionSpec::optional(
     "source: where to resume without a valid offset: `earliest`, `latest` or `by_duration:PT1H`; default none: the job fails",
 );
 const LOGIN: OptionSpec =
-    OptionSpec::secret("properties.sasl.jaas.config", "user and password, as Java clients have them");
+    OptionSpec::secret("properties.sasl.jaas.config", "user name and password, in the JAAS syntax of Java clients");
 const KEYSTORE: OptionSpec = OptionSpec::secret("properties.ssl.keystore.key", "the client's private key, as PEM");
-const PASSWORDS: OptionSpec = OptionSpec::secret("properties.#password", "of keys and stores of keys");
-const CLIENT_SECRETS: OptionSpec = OptionSpec::secret("properties.#secret", "of logins by OAuth");
+const PASSWORDS: OptionSpec = OptionSpec::secret("properties.#password", "passwords of keys and key stores");
+const CLIENT_SECRETS: OptionSpec = OptionSpec::secret("properties.#secret", "OAuth client secrets");
 const PROPERTIES: OptionSpec = OptionSpec::optional(
     "properties.#",
     OptionKind::Text,
@@ -49,17 +49,17 @@ const KEY_FORMAT: OptionSpec = OptionSpec::optional(super::KEY_FORMAT, OptionKin
 const KEY_PREFIX: OptionSpec = OptionSpec::optional(
     super::KEY_PREFIX,
     OptionKind::Text,
-    "what the key's columns begin with in the table, but not in keys; default nothing",
+    "a prefix that key columns have in the table, but not in record keys; default none",
 );
 const VALUE_FIELDS: OptionSpec = OptionSpec::optional(
     super::VALUE_FIELDS,
     OptionKind::Choice(&["ALL", "EXCEPT_KEY"]),
-    "`EXCEPT_KEY`: values lack the columns of keys; default ALL",
+    "`EXCEPT_KEY`: record values omit the key columns; default ALL",
 );
 const BOUNDED: OptionSpec = OptionSpec::optional(
     "scan.bounded.mode",
     OptionKind::Choice(&["unbounded", "latest-offset", "group-offsets", "timestamp", "specific-offsets"]),
-    "source: where a job ends to read, as of its start; default unbounded",
+    "source: where a job stops reading, determined when it starts; default unbounded",
 );
 const BOUNDED_OFFSETS: OptionSpec = OptionSpec::optional(
     "scan.bounded.specific-offsets",
@@ -71,33 +71,33 @@ const BOUNDED_TIME: OptionSpec =
 const DISCOVERY: OptionSpec = OptionSpec::optional(
     super::DISCOVERY,
     OptionKind::Duration,
-    "source: how often new partitions and topics are looked for; 0: never; default 5 min",
+    "source: how often to discover new partitions and topics; 0: never; default 5 min",
 );
 const SOURCE_PARALLELISM: OptionSpec = OptionSpec::optional(
     "scan.parallelism",
     OptionKind::Integer,
-    "taken for Flink's sake: a source has as many subtasks as its job",
+    "accepted for Flink compatibility: a source has the parallelism of its job",
 );
 const SINK_PARALLELISM: OptionSpec = OptionSpec::optional(
     super::WRITERS,
     OptionKind::Integer,
-    "sink: the most subtasks that write; never more than the job has",
+    "sink: the maximum number of writing subtasks; capped at the job's parallelism",
 );
 const GUARANTEE: OptionSpec = OptionSpec::optional(
     DELIVERY_GUARANTEE,
     OptionKind::Choice(&[AT_LEAST_ONCE, EXACTLY_ONCE, super::NO_GUARANTEE]),
-    "sink: `exactly-once` commits rows with checkpoints; `at-least-once` shows them at once, and again after a failure; \
-     default at-least-once",
+    "sink: `exactly-once` commits rows with checkpoints; `at-least-once` makes them visible immediately, and \
+     may duplicate them after a failure; default at-least-once",
 );
 const PREFIX: OptionSpec = OptionSpec::optional(
     super::transactions::PREFIX,
     OptionKind::Text,
-    "sink: what the ids of its transactions begin with, for the brokers' access lists; default weir",
+    "sink: the prefix of its transactional ids, for the brokers' ACLs; default weir",
 );
 const NAMING: OptionSpec = OptionSpec::optional(
     "sink.transaction-naming-strategy",
     OptionKind::Choice(&["DEFAULT", "INCREMENTING", "POOLING"]),
-    "taken for Flink's sake: nothing has to be guessed from the names of transactions",
+    "accepted for Flink compatibility: Weir does not need to guess transactional ids",
 );
 
 pub(super) const RECORDS: &[OptionSpec] = &[
@@ -137,7 +137,8 @@ pub(super) const RECORDS: &[OptionSpec] = &[
     OptionSpec::optional(
         super::PARTITIONER,
         OptionKind::Text,
-        "sink: `default`, as Kafka's own clients do; `fixed`: one for each subtask; `round-robin`; default default",
+        "sink: `default`, as in Kafka's own clients; `fixed`: one partition per subtask; `round-robin`; default \
+         `default`",
     ),
     SINK_PARALLELISM,
     GUARANTEE,
@@ -174,9 +175,13 @@ pub(super) const UPSERTS: &[OptionSpec] = &[
     OptionSpec::optional(
         super::FLUSH_ROWS,
         OptionKind::Integer,
-        "sink: of so many rows only the newest of each key are written; default 0: all are",
+        "sink: buffer up to this many rows, and write only the latest of each key; default 0: no buffering",
     ),
-    OptionSpec::optional(super::FLUSH_INTERVAL, OptionKind::Duration, "sink: rows wait for so long at most; default 0"),
+    OptionSpec::optional(
+        super::FLUSH_INTERVAL,
+        OptionKind::Duration,
+        "sink: the maximum time that rows are buffered; default 0",
+    ),
     SINK_PARALLELISM,
     GUARANTEE,
     PREFIX,

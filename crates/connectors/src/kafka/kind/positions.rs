@@ -31,12 +31,12 @@ impl Topics {
     pub fn of(table: &ConnectorSpec) -> Result<Self, Refusal> {
         match (table.text(TOPIC), table.text(PATTERN)) {
             (Some(_), Some(_)) => {
-                let error = Error::invalid(format!("options '{TOPIC}' and '{PATTERN}' both say what is read"));
-                Err(unwanted(PATTERN, error.with_hint("Leave one of them out.")))
+                let error = Error::invalid(format!("options '{TOPIC}' and '{PATTERN}' are mutually exclusive"));
+                Err(unwanted(PATTERN, error.with_hint("Remove one of them.")))
             }
             (None, None) => {
                 let error = Error::invalid(format!("connector '{}' needs the option '{TOPIC}'", table.kind));
-                Err(Refusal::of_table(error.with_hint(format!("Sources take '{PATTERN}' as well."))))
+                Err(Refusal::of_table(error.with_hint(format!("A source can use '{PATTERN}' instead."))))
             }
             (None, Some(pattern)) => {
                 let topics = Self::Matching(pattern.to_owned());
@@ -48,7 +48,7 @@ impl Topics {
                 let names = names.trim_end().trim_end_matches(';').split(';').map(str::trim);
                 let names: Vec<String> = names.filter(|name| seen.insert(*name)).map(str::to_owned).collect();
                 if let Some(wrong) = names.iter().find(|name| !is_topic(name)) {
-                    let error = Error::invalid(format!("{wrong:?} is no name of a topic")).with_detail(
+                    let error = Error::invalid(format!("{wrong:?} is not a valid topic name")).with_detail(
                         "Names have up to 249 letters, digits, '.', '_' and '-'; several are separated by ';'.",
                     );
                     return Err(Refusal::of_option(TOPIC, error));
@@ -99,7 +99,7 @@ pub fn reads_recreated_topics(table: &ConnectorSpec) -> bool {
 pub fn commits_offsets(table: &ConnectorSpec) -> Result<bool> {
     let value = table.text(COMMIT_OFFSETS).unwrap_or("true");
     let parsed = value.trim().to_ascii_lowercase().parse();
-    parsed.map_err(|_| Error::invalid(format!("option '{COMMIT_OFFSETS}' takes true or false, not '{value}'")))
+    parsed.map_err(|_| Error::invalid(format!("option '{COMMIT_OFFSETS}' must be true or false, not '{value}'")))
 }
 
 /// The rules by which a restore matches a table whose brokers or topics were edited.
@@ -186,7 +186,7 @@ fn position(table: &ConnectorSpec, what: &str, mode: &str) -> Result<Option<Posi
             let wrong = |_| {
                 Refusal::of_option(
                     &key,
-                    Error::invalid(format!("option '{key}' takes milliseconds since 1970, not '{value}'")),
+                    Error::invalid(format!("option '{key}' must be milliseconds since 1970, not '{value}'")),
                 )
             };
             Position::Time(value.trim().parse().map_err(wrong)?)
@@ -194,14 +194,14 @@ fn position(table: &ConnectorSpec, what: &str, mode: &str) -> Result<Option<Posi
         "specific-offsets" => {
             let (key, value) = given("specific-offsets")?;
             if Topics::of(table)?.only().is_none() {
-                let error = Error::invalid(format!("option '{key}' goes with a single topic"));
+                let error = Error::invalid(format!("option '{key}' requires a single topic"));
                 return Err(unwanted(&key, error.with_hint("Declare a table for each topic.")));
             }
             Position::Offsets(offsets(value).ok_or_else(|| {
                 let error = Error::invalid(format!("option '{key}' does not take the value '{value}'"));
                 Refusal::of_option(
                     &key,
-                    error.with_detail("It looks like 'partition:0,offset:42;partition:1,offset:300'."),
+                    error.with_detail("The expected form is 'partition:0,offset:42;partition:1,offset:300'."),
                 )
             })?)
         }

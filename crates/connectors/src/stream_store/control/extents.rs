@@ -75,8 +75,8 @@ pub(super) async fn lost(
             if at < head {
                 let gone = head - at;
                 lost.insert(format!(
-                    "stream {stream} no longer holds what it goes on from: partition {partition} begins at {head}, the \
-                     snapshot is at {at}: {gone} records are gone"
+                    "stream {stream} was truncated past the snapshot's offset: partition {partition} begins at \
+                     {head}, the snapshot is at {at}: {gone} records are gone"
                 ));
                 highest = highest.max(extent.head);
             } else if at > end {
@@ -90,7 +90,7 @@ pub(super) async fn lost(
     if lost.is_empty() {
         return Ok(None);
     }
-    let error = Error::new(Code::OffsetTruncated, "the streams no longer hold what the snapshot goes on from");
+    let error = Error::new(Code::OffsetTruncated, "the snapshot's offsets are no longer in the streams");
     let lost: Vec<String> = lost.into_iter().collect();
     Ok(Some(error.with_detail(lost.join("; ")).with_facts(Facts::OffsetTruncated { head: highest })))
 }

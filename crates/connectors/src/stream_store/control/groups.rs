@@ -232,7 +232,7 @@ pub(super) async fn delete(store: &StoreClient, sources: &JobSources<'_>) {
         let unpinned = async { found(store.unpin(&group.stream, &PinHolder::new(job.id.as_str())?).await) };
         if let Err(error) = unpinned.await {
             tracing::warn!(job = %job.id, stream = %group.stream, code = %error.code, %error,
-                "could not drop the pin of a job's start");
+                "could not drop the pin on a job's start offsets");
         }
     }
 }

@@ -90,7 +90,7 @@ fn reads_of(job: &JobRecord) -> Vec<Reads<'_>> {
 /// What a snapshot has lost, if its store could say. That one is away says nothing about the other snapshots.
 fn heard<T>(lost: Result<Option<T>>) -> Option<T> {
     lost.unwrap_or_else(|error| {
-        tracing::debug!(code = %error.code, %error, "could not look what a snapshot has lost");
+        tracing::debug!(code = %error.code, %error, "could not check a snapshot for lost records");
         None
     })
 }

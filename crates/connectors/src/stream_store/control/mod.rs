@@ -102,7 +102,7 @@ impl Control for Streams {
 
     async fn note_refusal(&self, store: &StoreClient, sources: &JobSources<'_>, snapshot: &SnapshotId, reason: &Error) {
         if let Err(error) = store.note_refusal(snapshot, &sources.job.id, reason.to_string()).await {
-            tracing::debug!(%snapshot, code = %error.code, %error, "the store was not told of a refusal");
+            tracing::debug!(%snapshot, code = %error.code, %error, "could not report a rejected snapshot to the stream store");
         }
     }
 

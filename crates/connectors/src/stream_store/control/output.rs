@@ -128,7 +128,7 @@ async fn ask<T>(request: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     match tokio::time::timeout(ANSWER_WITHIN, request).await {
         Ok(Err(error)) if error.code == Code::NotFound => Ok(None),
         Ok(response) => response.map(Some),
-        Err(_) => Err(Error::unavailable("the stream store does not answer")),
+        Err(_) => Err(Error::unavailable("the stream store is not responding")),
     }
 }
 

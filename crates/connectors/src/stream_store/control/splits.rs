@@ -53,10 +53,10 @@ pub(super) async fn find(store: &StoreClient, source: &NewSource<'_>) -> Result<
                 .with_hint("'scan.startup.mode' = 'group' starts at the positions of the group that 'group' names."));
         }
         (_, Some(name), Some(group)) => {
-            let error = Error::new(Code::GroupInUse, format!("reader group {name} exists already"));
+            let error = Error::new(Code::GroupInUse, format!("reader group {name} already exists"));
             return Err(error
                 .with_detail(format!("it belongs to: {}", group.mode))
-                .with_hint("A job has a group of its own: choose another name, or leave 'group' out."));
+                .with_hint("Each job needs its own group: choose another name, or remove the option 'group'."));
         }
         (mode, wanted, None) => {
             let start = info.partitions.iter().map(|p| (p.partition, if mode == "latest" { end(p) } else { p.head }));

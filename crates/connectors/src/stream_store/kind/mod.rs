@@ -72,7 +72,7 @@ const OPTIONS: &[OptionSpec] = &[
             "maxwell-json",
             "ogg-json",
         ]),
-        "how records are written: see docs/connectors/formats.md; default json",
+        "the record format: see docs/connectors/formats.md; default json",
     ),
     OptionSpec::optional(
         "scan.startup.mode",
@@ -87,26 +87,26 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(
         "scan.isolation",
         OptionKind::Choice(&["committed", "uncommitted"]),
-        "what is read of transactions: `uncommitted` waits for no decision and reads aborted records too; default \
-             committed",
+        "the isolation level: `uncommitted` does not wait for open transactions and also reads aborted records; \
+         default committed",
     ),
-    OptionSpec::optional("group", OptionKind::Text, "reader group; default a group of the job's own"),
+    OptionSpec::optional("group", OptionKind::Text, "reader group; by default each job gets its own"),
     UPSERTS,
     OptionSpec::optional(
         KEY_FIELDS,
         OptionKind::Text,
-        "sink: columns, separated by ';', that make the record key, which picks the partition",
+        "sink: the columns of the record key, separated by ';'; the key determines the partition",
     ),
     OptionSpec::optional(
         "sink.partitions",
         OptionKind::Integer,
-        "sink: create the stream with so many partitions if it does not exist; default 1",
+        "sink: create the stream with this many partitions if it does not exist; default 1",
     ),
     OptionSpec::optional(
         DELIVERY_GUARANTEE,
         OptionKind::Choice(&[EXACTLY_ONCE, AT_LEAST_ONCE]),
-        "sink: `exactly-once` commits rows with checkpoints; `at-least-once` shows them at once, and again after a \
-             failure; default at-least-once",
+        "sink: `exactly-once` commits rows with checkpoints; `at-least-once` makes them visible immediately, \
+         and may duplicate them after a failure; default at-least-once",
     ),
 ];
 

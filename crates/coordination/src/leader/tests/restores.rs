@@ -67,7 +67,7 @@ fn a_position_in_a_split_that_the_job_does_not_have_fails_it() {
     cluster.tell(read(placements, Ok(vec![part("src", "c", 7)])));
     let record = &cluster.state.jobs[&job(1)];
     assert_eq!(record.state, weir_types::job::JobState::Failed);
-    let message = "table t has no split c any more, but the snapshot has a position in it";
+    let message = "table t no longer has split c, but the snapshot has a position in it";
     assert_eq!(record.failures.last().unwrap().message, message);
 }
 

@@ -116,7 +116,7 @@ impl Execution {
         }
         if let Some(subtask) = unnamed.first().filter(|_| self.deployed) {
             // It never came there, or went with the process that was there before: nothing is to be waited for.
-            let error = Error::unavailable(format!("TaskManager {id} does not run subtask {subtask}"));
+            let error = Error::unavailable(format!("TaskManager {id} is not running subtask {subtask}"));
             let cause = Cause::on(Some(id.clone()), error);
             self.broken(now, config, cause, out);
             self.only_these_end_on(id, &lives, out);
@@ -149,7 +149,7 @@ impl Execution {
         lost.dedup();
         let names: Vec<&str> = lost.iter().map(TaskManagerId::as_str).collect();
         let error = Error::unavailable(format!("TaskManager {} was lost", names.join(", ")))
-            .with_detail(format!("it did not register within {} ms of a new JobManager", config.recovery_wait_ms));
+            .with_detail(format!("it did not register with the new JobManager within {} ms", config.recovery_wait_ms));
         let cause = Cause::on(lost.first().cloned(), error);
         self.broken(now, config, cause, out);
         self.ending.retain(|_, on| !lost.contains(on));

@@ -158,7 +158,8 @@ impl Execution {
                 Some(delay_ms) => format!("the next one begins in {delay_ms} ms"),
                 None => "the job ends".to_owned(),
             };
-            let row = format!("{in_a_row} attempts in a row have ended so, without a snapshot in between: {next}");
+            let row =
+                format!("{in_a_row} attempts in a row have failed this way, without a snapshot in between: {next}");
             cause.error.detail = Some(found + &row);
         }
         self.follow(at, cause, followed, out);

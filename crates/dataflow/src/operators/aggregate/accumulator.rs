@@ -453,7 +453,7 @@ impl Accumulator {
 }
 
 fn mismatch() -> Error {
-    Error::internal("an aggregate got values of another type than planned")
+    Error::internal("an aggregate received values of a different type than planned")
 }
 
 #[inline]

@@ -48,7 +48,7 @@ impl Returned {
         });
         let grown = caught_up.map_or_else(|| concat(&[values.as_ref(), added.as_ref()]), Ok);
         let grown = grown
-            .map_err(|error| Error::internal("a list cannot take further values").with_detail(error.to_string()))?;
+            .map_err(|error| Error::internal("could not append values to a list").with_detail(error.to_string()))?;
         Ok(Self { values: grown, earlier: Some(values), added: Vec::new() })
     }
 }

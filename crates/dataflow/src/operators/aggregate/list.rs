@@ -195,7 +195,7 @@ pub(super) fn results<'a, L: Iterator<Item = Element<'a>>>(
             let ends: Result<Vec<i32>, _> = ends.into_iter().map(i32::try_from).collect();
             let ends = ends.map_err(|_| {
                 Error::new(Code::Unsupported, "a batch of arrays has more than 2³¹ elements")
-                    .with_hint("Aggregate fewer values to an array.")
+                    .with_hint("Aggregate fewer values into each array.")
             })?;
             let (ends, nulls) = (OffsetBuffer::new(ends.into()), NullBuffer::new(valid.finish()));
             let array = ListArray::try_new(Arc::clone(element), ends, values, Some(nulls));

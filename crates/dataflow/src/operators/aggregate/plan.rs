@@ -285,11 +285,11 @@ fn check_output(out: &Field, result: &DataType, nullable: bool) -> Result<()> {
     let fits = out.data_type() == result || (is_text(out.data_type()) && is_text(result));
     if !fits {
         let (name, found) = (out.name(), out.data_type());
-        return Err(Error::invalid(format!("column \"{name}\" is planned as {found}, its values are {result}")));
+        return Err(Error::invalid(format!("column \"{name}\" is planned as {found}, but its values are {result}")));
     }
     if nullable && !out.is_nullable() {
         return Err(Error::invalid(format!(
-            "column \"{}\" is planned as NOT NULL, its values may be null",
+            "column \"{}\" is planned as NOT NULL, but its values may be null",
             out.name()
         )));
     }

@@ -173,7 +173,7 @@ pub(crate) fn aggregate_column(parts: &[TableSlice<'_>], index: usize, call: &Ca
             });
             list::results(lists, rows.form, function, output)
         }
-        None => Err(Error::internal("no groups to take results of")),
+        None => Err(Error::internal("no groups to compute results for")),
     }
 }
 
@@ -186,7 +186,8 @@ fn arrays(parts: &[TableSlice<'_>], index: usize, element: &FieldRef) -> Result<
             arrays.push(rows.array(slot, element.data_type())?);
         }
     }
-    let failed = |error: ArrowError| Error::internal("lists do not make a column").with_detail(error.to_string());
+    let failed =
+        |error: ArrowError| Error::internal("could not build a column from lists").with_detail(error.to_string());
     let lengths = arrays.iter().map(|array| array.len());
     let nulls = NullBuffer::from_iter(lengths.clone().map(|length| length > 0));
     let offsets = OffsetBuffer::from_lengths(lengths);

@@ -49,7 +49,7 @@ pub(crate) fn check_rows(state: &RestoredRows, tables: &[(String, Schema)]) -> R
         fields.collect::<Vec<_>>().join(", ")
     };
     let (found, expected) = (describe(&found), describe(&expected));
-    Err(Error::new(Code::FailedPrecondition, format!("state table \"{name}\" does not fit the query"))
+    Err(Error::new(Code::FailedPrecondition, format!("state table \"{name}\" does not match the query"))
         .with_detail(format!("the snapshot has ({found}), the query needs ({expected})"))
         .with_hint("Restore with the query that took the snapshot, or start without state."))
 }
@@ -108,7 +108,7 @@ pub(crate) fn restored_keys(plan: &Plan, batch: &RecordBatch, first: usize) -> R
     if batch.column(0).as_primitive::<UInt64Type>().values().as_ref() == input.hashes.as_slice() {
         return Ok(input);
     }
-    Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not have the hashes stored with them"))
+    Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not match their stored hashes"))
 }
 
 impl GroupTable {
@@ -128,7 +128,7 @@ impl GroupTable {
         let before = self.keys.len();
         self.keys.lookup_or_insert(&input.hashes, &input.keys, rows, slots)?;
         if self.keys.len() != before + rows.len() {
-            return Err(Error::new(Code::Corrupt, "a key is in the snapshot's state twice"));
+            return Err(Error::new(Code::Corrupt, "duplicate key in the snapshot's state"));
         }
         for (call, accumulator) in plan.calls.iter().zip(&mut self.accumulators) {
             let (own, rest) = values.split_at(state_width(call));

@@ -74,7 +74,7 @@ impl Expr {
         let evaluate = || weir_functions::bounded(WIDE_BYTES, || self.physical.evaluate(rows));
         match catch_unwind(AssertUnwindSafe(evaluate)) {
             Ok(result) => result.map_err(|error| self.failed(&error)),
-            Err(_) => Err(self.refused("The computation broke off. Values that are too long may be the reason.")),
+            Err(_) => Err(self.refused("Evaluation was aborted, possibly because values are too large.")),
         }
     }
 
@@ -88,7 +88,7 @@ impl Expr {
                     let part = part.into_array(count).map_err(|error| self.failed(&error))?;
                     bytes += array_bytes(&part.to_data());
                     if bytes > WIDE_BYTES {
-                        return Err(self.refused("The results are too long to be held at once."));
+                        return Err(self.refused("The results are too large to fit in one batch."));
                     }
                     parts.push(part);
                     (start, some) = (start + count, more_than(count));
@@ -98,7 +98,7 @@ impl Expr {
             }
         }
         let parts: Vec<&dyn Array> = parts.iter().map(AsRef::as_ref).collect();
-        concat(&parts).map_err(|error| Error::internal("could not join results").with_detail(error.to_string()))
+        concat(&parts).map_err(|error| Error::internal("could not concatenate results").with_detail(error.to_string()))
     }
 
     /// Evaluates over all rows, a constant repeated.
@@ -111,7 +111,7 @@ impl Expr {
             && count > 1
             && constant.size().saturating_mul(count) > WIDE_BYTES
         {
-            return Err(self.refused("The results are too long to be held at once."));
+            return Err(self.refused("The results are too large to fit in one batch."));
         }
         value.into_array(count).map_err(|error| self.failed(&error))
     }
@@ -343,7 +343,7 @@ fn shared(first: &mut [Expr], rest: &mut [Expr], width: usize) -> Result<Vec<Exp
     let mut first: Vec<_> = first.iter_mut().map(|expr| &mut expr.physical).collect();
     let mut rest: Vec<_> = rest.iter_mut().map(|expr| &mut expr.physical).collect();
     let shared = share(&mut first, &mut rest, width).map_err(|error| {
-        Error::internal("could not share a part of several expressions").with_detail(error.strip_backtrace())
+        Error::internal("could not extract a common subexpression").with_detail(error.strip_backtrace())
     })?;
     // A part that fails is shown as the first expression that it is a part of.
     let text = |part: &Arc<dyn PhysicalExpr>| {

@@ -141,7 +141,7 @@ impl Unsettled {
         let rows = self
             .converter
             .convert_columns(&columns)
-            .map_err(|error| Error::internal("rows cannot be told apart").with_detail(error.to_string()))?;
+            .map_err(|error| Error::internal("could not encode rows for comparison").with_detail(error.to_string()))?;
         Ok(rows.iter().map(|row| Box::from(row.as_ref())).collect())
     }
 

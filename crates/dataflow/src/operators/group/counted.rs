@@ -220,7 +220,7 @@ impl Counted {
         let held = self.entries.slots();
         for ((pages, counts), order) in self.counts.iter_mut().zip(counts).zip(&mut self.orders) {
             pages.grow(held, &0);
-            let Data::Words(counts) = &counts.data else { return Err(Error::internal("counts are no integers")) };
+            let Data::Words(counts) = &counts.data else { return Err(Error::internal("counts are not integers")) };
             for ((&row, &entry), &slot) in rows.iter().zip(&entries).zip(slots) {
                 *pages.get_mut(entry) = counts[row as usize];
                 if counts[row as usize] > 0
@@ -307,7 +307,7 @@ impl Order {
                     *heap -= before.map_or(0, |before| before.len());
                 }
             }
-            _ => return Err(Error::internal("an aggregate got values of another type than planned")),
+            _ => return Err(Error::internal("an aggregate received values of a different type than planned")),
         }
         Ok(())
     }

@@ -83,7 +83,7 @@ impl GroupAggregate {
         let columns = keys.len() + aggregates.len();
         if output.fields().len() != columns {
             let found = output.fields().len();
-            return Err(Error::invalid(format!("an aggregate has {columns} columns, not {found}")));
+            return Err(Error::invalid(format!("an aggregate must have {columns} columns, not {found}")));
         }
         let plan = Plan::new(keys, aggregates, *retracting, input, &output)?.with_rows();
         let plan = if *combined { plan.over_combined() } else { plan };
@@ -118,14 +118,14 @@ impl GroupAggregate {
     fn take_batch(&mut self, batch: &Batch, out: &mut dyn Collector) -> Result<()> {
         let mut changes = Changes::of(batch);
         if changes.retracted.is_some() && !self.plan.retracting {
-            return Err(Error::internal("an aggregate got an update that the planner did not announce"));
+            return Err(Error::internal("an aggregate received an update on an insert-only input"));
         }
         let input = Input::new(&self.plan, batch.rows.columns(), batch.len())?;
         let (start, end) = (self.range.start(), self.range.end());
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
-            return Err(Error::internal(format!("{strays} rows of other key ranges than {} came here", self.range)));
+            return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
         }
         if self.closing.is_some() {
             return self.take_in_windows(&input, changes, out.passed());

@@ -56,7 +56,7 @@ impl Bounds {
             TimeBounds::Version { .. } => (BoundKind::Version, [Some(0); 2], 1),
             TimeBounds::Interval { lower_ms, upper_ms, .. } => {
                 let span = upper_ms.checked_sub(lower_ms).filter(|span| *span >= 0);
-                let span = span.ok_or_else(|| Error::invalid("the times of a join's rows can never match"))?;
+                let span = span.ok_or_else(|| Error::invalid("the time bounds of a join can never be satisfied"))?;
                 // Times are rounded down to milliseconds.
                 let waits_ms = [upper_ms, lower_ms.saturating_neg()].map(|wait_ms| Some(wait_ms.saturating_add(1)));
                 (BoundKind::Interval, waits_ms, (span / STEPS).max(1))
@@ -72,7 +72,7 @@ impl Bounds {
             Some(DataType::Timestamp(unit, _)) => {
                 Ok(InputTime { column: columns[input], unit: *unit, wait_ms: waits_ms[input] })
             }
-            _ => Err(Error::invalid("a join is bounded by a column that is no timestamp")),
+            _ => Err(Error::invalid("a join is bounded by a column that is not a timestamp")),
         };
         let longest = waits_ms.into_iter().flatten().max().unwrap_or(0).max(0);
         let reach_ms = longest.saturating_add(step_ms);
@@ -105,7 +105,7 @@ impl Bounds {
         let Some(wait_ms) = self.inputs[input].wait_ms else { return Ok(None) };
         let column = column(self.column(input));
         let Data::Words(times) = Values::new(column)?.data else {
-            return Err(Error::internal("event times are no timestamps"));
+            return Err(Error::internal("event times are not timestamps"));
         };
         let end = |(row, &time): (usize, &i64)| {
             if column.is_null(row) { i64::MIN } else { self.end_after(input, time, wait_ms) }

@@ -261,12 +261,12 @@ impl Operator for Join {
 
     fn process_input(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         if input > 1 || self.pending.is_some() {
-            return Err(Error::internal("a join got rows out of turn"));
+            return Err(Error::internal("a join received rows before it was ready for them"));
         }
         if !self.plan.retracting[input]
             && batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8))
         {
-            return Err(Error::internal("a join got an update that the planner did not announce"));
+            return Err(Error::internal("a join received an update on an insert-only input"));
         }
         while self.forget_old()? == Progress::More {}
         self.pending = Some(self.apply_batch(input, batch, out.passed().0)?);

@@ -163,6 +163,6 @@ fn check_output(output: &[InputColumn], inputs: [&SchemaRef; 2], schema: &Schema
     if output.iter().map(types).eq(planned) {
         Ok(())
     } else {
-        Err(Error::invalid("a join's output is planned otherwise"))
+        Err(Error::invalid("a join's output does not match the planned schema"))
     }
 }

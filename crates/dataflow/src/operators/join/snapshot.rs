@@ -30,7 +30,7 @@ impl Join {
     /// See [`crate::operator::Operator::freeze`].
     pub(super) fn freeze_tables(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         if self.pending.is_some() {
-            return Err(Error::internal("a barrier came while rows were being joined"));
+            return Err(Error::internal("a barrier arrived while rows were being joined"));
         }
         // Keys are written with their rows, never by themselves.
         let keys = self.keys.freeze(Since::Start, memory);
@@ -77,7 +77,7 @@ impl Join {
         let counts = self.plan.kind.counts(input);
         let words = |column: usize| match Values::new(&columns[column])?.data {
             Data::Words(words) => Ok(words),
-            _ => Err(Error::internal("numbers in state are no integers")),
+            _ => Err(Error::internal("numbers in state are not integers")),
         };
         let numbers = words(1 + keys)?;
         let partners = if counts { Some(words(columns.len() - 1)?) } else { None };
@@ -138,5 +138,5 @@ fn checked_hashes(batch: &RecordBatch, keys: &[Values]) -> Result<Vec<u64>> {
     if batch.column(0).as_primitive::<UInt64Type>().values().as_ref() == hashes.as_slice() {
         return Ok(hashes);
     }
-    Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not have the hashes stored with them"))
+    Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not match their stored hashes"))
 }

@@ -165,7 +165,7 @@ impl Encoded {
 }
 
 fn as_words(keys: &[ArrayRef]) -> Result<ArrayRef> {
-    let [key] = keys else { return Err(Error::internal("a key of one column has several")) };
+    let [key] = keys else { return Err(Error::internal("expected a single-column key")) };
     let narrow = matches!(key.data_type(), DataType::Date32 | DataType::Time32(_));
     let key = if narrow { cast(key, &DataType::Int32).map_err(failed)? } else { ArrayRef::clone(key) };
     cast(&key, &DataType::Int64).map_err(failed)

@@ -131,7 +131,7 @@ impl Calls {
             }
         }
         let failed = |error: arrow_schema::ArrowError| {
-            Error::internal("results do not go together").with_detail(error.to_string())
+            Error::internal("could not concatenate results").with_detail(error.to_string())
         };
         let call =
             |call: usize| concat(&parts.iter().map(|part| part[call].as_ref()).collect::<Vec<_>>()).map_err(failed);
@@ -329,7 +329,7 @@ pub(super) fn slide_call(
             };
             frames.over(moments, merge, |slot, moments| *pages.get_mut(slot) = moments.unwrap_or_default())?;
         }
-        _ => return Err(Error::internal("an aggregate got values of another type than planned")),
+        _ => return Err(Error::internal("an aggregate received values of a different type than planned")),
     }
     Ok(true)
 }
@@ -344,7 +344,7 @@ pub(super) fn put_total(results: &mut Accumulator, slot: u32, total: Mean<i64>) 
         Accumulator::Count(pages) => *pages.get_mut(slot) = total.count,
         Accumulator::Word(pages) => *pages.get_mut(slot) = (total.count > 0).then_some(total.sum),
         Accumulator::WordMean(pages) => *pages.get_mut(slot) = total,
-        _ => return Err(Error::internal("a frame moves on over a call that it cannot move over")),
+        _ => return Err(Error::internal("an aggregate call does not support sliding frames")),
     }
     Ok(())
 }

@@ -68,7 +68,7 @@ impl Ordered {
         ttl: &StateTtl,
     ) -> Result<Self> {
         if matches!(spec.frame, Frame::Between { .. }) {
-            return Err(Error::invalid("results are final over a frame that does not end with its row"));
+            return Err(Error::invalid("insert-only OVER aggregation requires a frame that ends at the current row"));
         }
         let (width, mut order, mut kept) = (input.fields().len(), spec.order.clone(), SchemaRef::clone(input));
         let mut time_key = None;
@@ -350,7 +350,7 @@ impl Operator for Ordered {
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
         if batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8)) {
-            return Err(Error::internal("an aggregate with OVER got an update that the planner did not announce"));
+            return Err(Error::internal("an OVER aggregate received an update on an insert-only input"));
         }
         while self.forget_old()? == Progress::More {}
         if let (None, Some(totals)) = (&self.event_time, &mut self.totals) {

@@ -51,7 +51,7 @@ pub fn build(
     let width = input.fields().len();
     let same = output.fields().iter().zip(input.fields()).all(|(out, field)| out.data_type() == field.data_type());
     if output.fields().len() != width + spec.aggregates.len() || !same {
-        return Err(Error::invalid("an aggregate with OVER has the columns of its input, and then the aggregates"));
+        return Err(Error::invalid("an OVER aggregate must output its input columns followed by the aggregates"));
     }
     Ok(match &spec.mode {
         OverMode::EventTime | OverMode::ProcessingTime => Box::new(Ordered::new(spec, input, output, range, ttl)?),

@@ -67,7 +67,7 @@ impl Matches {
         let sorted = Sorted::new(RowPlan::new(&spec.keys, &spec.order, input, true)?);
         let time = spec.time.map(|time| EventTime::new(time, &sorted.plan, range)).transpose()?;
         if output.fields().len() != spec.keys.len() + spec.values.len() {
-            return Err(Error::invalid("a match has the columns of its key, and then its values"));
+            return Err(Error::invalid("a match must output its key columns followed by its values"));
         }
         let values = Values::new(&spec.values, input, &output.fields()[spec.keys.len()..])?;
         let search = Search::new(spec, &sorted)?;
@@ -210,7 +210,7 @@ impl Operator for Matches {
 
     fn process_input(&mut self, _input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         if batch.ops.as_ref().is_some_and(|ops| ops.iter().any(|&op| op != RowOp::Insert as u8)) {
-            return Err(Error::internal("a pattern got an update that the planner did not announce"));
+            return Err(Error::internal("a pattern received an update on an insert-only input"));
         }
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         match &mut self.time {

@@ -235,11 +235,11 @@ impl Rules {
         }
         Err(Error::new(
             Code::ResourceExhausted,
-            format!("the rows behind a single one match the pattern in more than {PATHS_MAX} ways so far"),
+            format!("more than {PATHS_MAX} partial matches of the pattern start at the same row"),
         )
         .with_hint(
-            "Let the conditions of neighbouring variables exclude each other, bound the quantifiers, or end the pattern: \
-            PATTERN (…) WITHIN INTERVAL '1' HOUR.",
+            "Make the conditions of adjacent variables mutually exclusive, bound the quantifiers, or add a time \
+             limit: PATTERN (…) WITHIN INTERVAL '1' HOUR.",
         ))
     }
 

@@ -150,7 +150,11 @@ impl Search {
             let value = match variable.column.map(|column| kept.plan.places[column]) {
                 Some(ColumnLocation::Value(value)) if kept.plan.value_forms[value] == Form::Word => Some(value),
                 None => None,
-                Some(_) => return Err(Error::invalid("what a row of a pattern must be is no BOOLEAN beside its key")),
+                Some(_) => {
+                    return Err(Error::invalid(
+                        "a pattern's row condition must be a BOOLEAN column that is not part of the key",
+                    ));
+                }
             };
             let condition =
                 variable.condition.as_ref().map(|condition| Condition::new(condition, &kept.plan.input)).transpose()?;
@@ -263,7 +267,7 @@ impl Search {
         let row = if last { end - 1 } else { start };
         if row == 0 {
             return refused(format!(
-                "AFTER MATCH cannot SKIP to {name}: the match begins there, and would be found for ever"
+                "AFTER MATCH cannot SKIP to {name}: the match begins there, which would cause an infinite loop"
             ));
         }
         Ok(row as usize)

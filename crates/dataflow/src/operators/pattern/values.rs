@@ -181,7 +181,7 @@ impl Condition {
         let options = RecordBatchOptions::new().with_row_count(Some(taken.len()));
         let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns, &options).map_err(failed)?;
         let results = self.expr.evaluate_array(&rows)?;
-        let results = results.as_boolean_opt().ok_or_else(|| Error::internal("a condition that is no BOOLEAN"))?;
+        let results = results.as_boolean_opt().ok_or_else(|| Error::internal("a condition is not BOOLEAN"))?;
         Ok(results.iter().map(|holds| holds == Some(true)).collect())
     }
 }

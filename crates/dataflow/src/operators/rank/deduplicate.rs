@@ -193,7 +193,7 @@ impl Operator for Deduplicate {
         let (before, all) = (self.keys.len(), (0..input.rows as u32).collect::<Vec<_>>());
         self.keys.lookup_or_insert(&input.hashes, &input.keys, &all, &mut self.slots)?;
         if self.keys.len() != before + input.rows {
-            return Err(Error::new(Code::Corrupt, "a key is in the snapshot's state twice"));
+            return Err(Error::new(Code::Corrupt, "duplicate key in the snapshot's state"));
         }
         for (row, &key) in self.slots.iter().enumerate() {
             self.rows.put(key, &input.values, row)?;

@@ -88,7 +88,7 @@ pub fn build(
     let rank = output.fields()[passed.len()..].iter().map(|field| field.data_type());
     let wanted: &[DataType] = if spec.rank_column { &[DataType::Int64] } else { &[] };
     if !same || passed.len() < input.fields().len() || !rank.eq(wanted) {
-        return Err(Error::invalid("a rank has the columns of its input, and then the rank if it is asked for"));
+        return Err(Error::invalid("a rank must output its input columns, optionally followed by the rank"));
     }
     if spec.is_deduplicate() {
         return Ok(Box::new(Deduplicate::new(spec, input, output, range, ttl)?));
@@ -134,7 +134,7 @@ fn only_inserts(batch: &Batch) -> Result<()> {
     if batch.ops.as_ref().is_none_or(|ops| ops.iter().all(|&op| op == RowOp::Insert as u8)) {
         return Ok(());
     }
-    Err(Error::internal("a rank got an update that the planner did not announce"))
+    Err(Error::internal("a rank received an update on an insert-only input"))
 }
 
 impl Operator for Rank {

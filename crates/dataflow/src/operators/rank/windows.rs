@@ -36,12 +36,12 @@ impl Windows {
     /// Whose ends are in this column of the input, which is one of the keys.
     pub(super) fn new(column: usize, plan: &RowPlan, range: KeyRange) -> Result<Self> {
         let key = plan.keys.iter().position(|key| *key == column);
-        let key = key.ok_or_else(|| Error::invalid("the end of the window is no key"))?;
+        let key = key.ok_or_else(|| Error::invalid("the window end is not a key column"))?;
         let per_ms = match plan.input.field(column).data_type() {
             DataType::Timestamp(TimeUnit::Millisecond, _) => 1,
             DataType::Timestamp(TimeUnit::Microsecond, _) => 1_000,
             DataType::Timestamp(TimeUnit::Nanosecond, _) => 1_000_000,
-            other => return Err(Error::invalid(format!("the end of a window is a timestamp, not {other}"))),
+            other => return Err(Error::invalid(format!("the window end must be a timestamp, not {other}"))),
         };
         let (open, fired, emitting) = (BTreeMap::new(), VecDeque::new(), Vec::new());
         Ok(Self { key, per_ms, open, fired, emitting, fired_until: Horizon::new(range), late_rows: 0 })

@@ -55,7 +55,7 @@ impl<T> Changing<T> {
         };
         let added: Vec<u32> = (0..input.rows as u32).filter(|&row| adds(row as usize)).collect();
         if self.identity.is_none() && added.len() < input.rows {
-            return Err(Error::internal("an operator got an update that the planner did not announce"));
+            return Err(Error::internal("an operator received an update on an insert-only input"));
         }
         let mut keys = Vec::new();
         sorted.locate(input, &added, &mut keys)?;

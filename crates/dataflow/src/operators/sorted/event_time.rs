@@ -35,10 +35,10 @@ impl EventTime {
     pub(crate) fn new(column: usize, plan: &RowPlan, range: KeyRange) -> Result<Self> {
         let field = plan.input.field(column);
         let units_per_ms = units_per_ms(field.data_type())
-            .ok_or_else(|| Error::invalid(format!("event time is a timestamp, not {}", field.data_type())))?;
+            .ok_or_else(|| Error::invalid(format!("event time must be a timestamp, not {}", field.data_type())))?;
         let value = plan.values.binary_search(&column);
         Ok(Self {
-            value: value.map_err(|_| Error::invalid("rows are ordered by their key"))?,
+            value: value.map_err(|_| Error::invalid("the event time column must not be part of the key"))?,
             name: field.name().clone(),
             units_per_ms,
             due: BTreeMap::new(),
@@ -53,11 +53,11 @@ impl EventTime {
     /// The rows that are not behind the watermark, nor behind what their partition had passed before them.
     pub(crate) fn in_time(&mut self, input: &Input, passed: Watermark) -> Result<Vec<u32>> {
         let times = &input.values[self.value];
-        let Data::Words(words) = &times.data else { return Err(Error::internal("event times are no timestamps")) };
+        let Data::Words(words) = &times.data else { return Err(Error::internal("event times are not timestamps")) };
         if times.nulls.is_some() {
             let name = &self.name;
             return Err(Error::new(Code::MalformedRecord, format!("event time column \"{name}\" is null in a row"))
-                .with_hint(format!("Leave such rows out with WHERE {name} IS NOT NULL.")));
+                .with_hint(format!("Filter out such rows with WHERE {name} IS NOT NULL.")));
         }
         let in_time = |row: &u32| {
             let row = *row as usize;

@@ -80,7 +80,7 @@ pub(crate) fn check_range(range: KeyRange, hashes: &[u64]) -> Result<()> {
     if strays == 0 {
         return Ok(());
     }
-    Err(Error::internal(format!("{strays} rows of other key ranges than {range} came here")))
+    Err(Error::internal(format!("received {strays} rows outside key range {range}")))
 }
 
 /// See the module's documentation.
@@ -254,7 +254,7 @@ impl Sorted {
         let spot = list.find(|other| self.compare_with_age(input, other, entry) == Ordering::Less);
         match list.get(spot) {
             Some(found) if found.row == row => Ok(spot),
-            _ => Err(Error::internal("a row is not where the order puts it")),
+            _ => Err(Error::internal("a row is not at its sort position")),
         }
     }
 
@@ -282,7 +282,7 @@ pub(crate) fn keep(rows: &mut RowTable, input: &Input, key: u32, row: usize) -> 
     if slot < FRESH {
         return Ok(slot);
     }
-    Err(Error::new(Code::Unsupported, "a state table holds 2³¹ rows already")
+    Err(Error::new(Code::Unsupported, "a state table has reached the limit of 2³¹ rows")
         .with_hint("Raise the parallelism, so that each subtask holds fewer rows."))
 }
 

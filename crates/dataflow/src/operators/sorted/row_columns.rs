@@ -139,7 +139,7 @@ impl<K: Kept> Picked<'_, K> {
         // Without a batch, all rows are kept.
         let fresh = self.input.values.get(column);
         if fresh.is_none() && self.rows.iter().any(|&row| row >= FRESH) {
-            return Err(Error::internal("a row of a batch without one"));
+            return Err(Error::internal("a row refers to a missing input batch"));
         }
         let present = |row| fresh.filter(|values| !values.is_null(row)).map(|values| &values.data);
         match self.plan.value_forms[column] {

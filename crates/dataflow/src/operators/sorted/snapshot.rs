@@ -35,7 +35,7 @@ impl Sorted {
         let input = restored(&self.plan, batch, first + 1)?;
         let written = written_ms(batch)?;
         let Data::Words(numbers) = Values::new(batch.column(first))?.data else {
-            return Err(Error::internal("numbers are no integers"));
+            return Err(Error::internal("numbers are not integers"));
         };
         let (rows, mut slots): (Vec<u32>, _) = ((0..input.rows as u32).collect(), Vec::new());
         self.locate(&input, &rows, &mut slots)?;
@@ -77,7 +77,7 @@ pub(crate) fn written_ms(batch: &RecordBatch) -> Result<Option<ScalarBuffer<i64>
     let Some(column) = column else { return Ok(None) };
     match Values::new(batch.column(column))?.data {
         Data::Words(words) => Ok(Some(words)),
-        _ => Err(Error::internal("times are no timestamps")),
+        _ => Err(Error::internal("times are not timestamps")),
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn restored(plan: &RowPlan, batch: &RecordBatch, first: usize) -> Res
     let (mut hashes, mut leads) = (Vec::new(), Vec::new());
     hash_values(&keys, rows, &mut hashes);
     if batch.column(0).as_primitive::<UInt64Type>().values().as_ref() != hashes.as_slice() {
-        return Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not have the hashes stored with them"));
+        return Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not match their stored hashes"));
     }
     plan.order.leads(&values, rows, &mut leads);
     Ok(Input { rows, hashes, keys, values, leads, columns: Vec::new() })

@@ -143,7 +143,7 @@ impl WindowAggregate {
         let plan = Plan::new(&spec.keys, &spec.aggregates, false, &input, &output)?;
         let row_counts = spec.time_column.filter(|_| spec.combined).map(|time| time + 1);
         if row_counts.is_some_and(|column| *input.field(column).data_type() != DataType::Int64) {
-            return Err(Error::invalid("combined rows do not say of how many they are"));
+            return Err(Error::invalid("pre-aggregated rows have no row count"));
         }
         Ok(Self {
             window: WindowPlan::new(spec, &input, &output)?,
@@ -210,7 +210,7 @@ impl WindowAggregate {
             batch.rows.clone()
         } else {
             take_record_batch(&batch.rows, &UInt32Array::from(rows))
-                .map_err(|error| Error::internal("could not take late rows").with_detail(error.to_string()))?
+                .map_err(|error| Error::internal("could not extract late rows").with_detail(error.to_string()))?
         };
         out.emit(Output::Late, Batch::inserts(late))
     }
@@ -385,7 +385,7 @@ impl Operator for WindowAggregate {
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
-            return Err(Error::internal(format!("{strays} rows of other key ranges than {} came here", self.range)));
+            return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
         }
         self.groups.fill(&self.timeline, &times);
         let groups = std::mem::take(&mut self.groups);

@@ -26,7 +26,7 @@ impl WindowPlan {
         let columns = spec.keys.len() + spec.aggregates.len() + spec.window_columns.len();
         if output.fields().len() != columns {
             let found = output.fields().len();
-            return Err(Error::invalid(format!("a window aggregate has {columns} columns, not {found}")));
+            return Err(Error::invalid(format!("a window aggregate must have {columns} columns, not {found}")));
         }
         let time = spec.time_column.map(|column| Ok::<_, Error>((column, field(input, column)?))).transpose()?;
         if let Some((_, time)) = time

@@ -106,10 +106,10 @@ impl SessionAggregate {
         batch_rows: usize,
     ) -> Result<Self> {
         let WindowSpec::Session { gap_ms } = spec.window else {
-            return Err(Error::internal("a session aggregate over other windows"));
+            return Err(Error::internal("a session aggregate requires session windows"));
         };
         if gap_ms <= 0 {
-            return Err(Error::invalid(format!("a session with a gap of {gap_ms} ms is not possible")));
+            return Err(Error::invalid(format!("invalid session gap of {gap_ms} ms")));
         }
         let plan = Plan::new(&spec.keys, &spec.aggregates, false, input, &output)?;
         Ok(Self {
@@ -259,7 +259,7 @@ impl SessionAggregate {
             return Ok(());
         }
         let late = take_record_batch(&batch.rows, &UInt32Array::from(rows))
-            .map_err(|error| Error::internal("could not take late rows").with_detail(error.to_string()))?;
+            .map_err(|error| Error::internal("could not extract late rows").with_detail(error.to_string()))?;
         out.emit(Output::Late, Batch::inserts(late))
     }
 
@@ -364,7 +364,7 @@ impl Operator for SessionAggregate {
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
-            return Err(Error::internal(format!("{strays} rows of other key ranges than {} came here", self.range)));
+            return Err(Error::internal(format!("received {strays} rows outside key range {}", self.range)));
         }
         let (rows, mut keys): (Vec<u32>, _) = ((0..batch.len() as u32).collect(), Vec::new());
         self.keys.lookup_or_insert(&input.hashes, &input.keys, &rows, &mut keys)?;

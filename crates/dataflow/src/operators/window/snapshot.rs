@@ -63,7 +63,7 @@ impl WindowAggregate {
     /// See [`crate::operator::Operator::freeze`].
     pub(super) fn freeze_tables(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         if !self.fired.is_empty() {
-            return Err(Error::internal("a barrier came while windows were being emitted"));
+            return Err(Error::internal("a barrier arrived while windows were being emitted"));
         }
         let (plan, mut tables) = (&self.plan, Vec::new());
         if let Some(&live_from) = self.slices.keys().next() {
@@ -161,16 +161,13 @@ impl WindowAggregate {
         let starts = match Values::new(batch.column(1))?.data {
             Data::Words(starts) if starts.iter().all(|&start| self.timeline.is_slice_start(start)) => starts,
             _ => {
-                return Err(Error::new(
-                    Code::FailedPrecondition,
-                    "the snapshot's state is of windows that are cut otherwise",
-                )
-                .with_hint("Size, slide and offset of a window cannot change; start without state."));
+                return Err(Error::new(Code::FailedPrecondition, "the snapshot's state has different window bounds")
+                    .with_hint("Size, slide and offset of a window cannot change; start without state."));
             }
         };
         if late {
             let Data::Words(ends) = Values::new(batch.column(2))?.data else {
-                return Err(Error::internal("ends of windows are no timestamps"));
+                return Err(Error::internal("window ends are not timestamps"));
             };
             let mut slices = BTreeMap::<(i64, i64), Vec<u32>>::new();
             let places = ends.iter().copied().zip(starts.iter().copied());

@@ -17,7 +17,7 @@ pub(crate) struct Rows {
 /// A column of window borders.
 pub(crate) fn window_column(parts: &[Rows], column: WindowColumn, data_type: &DataType) -> Result<ArrayRef> {
     let DataType::Timestamp(unit, _) = data_type else {
-        return Err(Error::internal(format!("a window border was planned as {data_type}")));
+        return Err(Error::internal(format!("a window bound was planned as {data_type}")));
     };
     let mut times = Vec::with_capacity(parts.iter().map(|part| part.count).sum());
     for part in parts {

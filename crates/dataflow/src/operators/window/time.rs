@@ -31,7 +31,7 @@ pub(crate) struct Timeline {
 impl Timeline {
     pub(crate) fn new(spec: &WindowSpec) -> Result<Self> {
         let Some((slice, offset)) = spec.slices_ms() else {
-            return Err(Error::internal("sessions are not cut by time alone"));
+            return Err(Error::internal("session windows cannot be assigned by time alone"));
         };
         let (size, slide, period) = match *spec {
             WindowSpec::Tumble { size_ms: size, .. } | WindowSpec::Session { gap_ms: size } => (size, size, size),
@@ -41,12 +41,12 @@ impl Timeline {
         let sane = |length: i64| (1..=TIME_MS_MAX).contains(&length);
         if !sane(size) || !sane(slide) || slide > size || offset.unsigned_abs() > TIME_MS_MAX.unsigned_abs() {
             return Err(Error::invalid(format!(
-                "a window of {size} ms every {slide} ms with an offset of {offset} ms is not possible"
+                "invalid window: size {size} ms, slide {slide} ms, offset {offset} ms"
             ))
             .with_hint("The size must be positive, and the slide must be positive and at most the size."));
         }
         if period != slide && size % slide != 0 {
-            return Err(Error::invalid(format!("a window cannot grow to {size} ms by {slide} ms"))
+            return Err(Error::invalid(format!("invalid cumulative window: size {size} ms, step {slide} ms"))
                 .with_hint("The size must be a multiple of the step."));
         }
         Ok(Self { size, slide, period, offset, slice })
@@ -109,7 +109,7 @@ impl Timeline {
 pub(crate) fn event_times(column: &ArrayRef, name: &str) -> Result<ScalarBuffer<i64>> {
     if column.null_count() > 0 {
         return Err(Error::new(Code::MalformedRecord, format!("event time column \"{name}\" is null in a row"))
-            .with_hint(format!("Leave such rows out with WHERE {name} IS NOT NULL before the window.")));
+            .with_hint(format!("Filter out such rows with WHERE {name} IS NOT NULL before the window.")));
     }
     let times = match column.data_type() {
         DataType::Timestamp(TimeUnit::Second, _) => {
@@ -148,7 +148,7 @@ pub(crate) fn in_unit(time_ms: i64, unit: TimeUnit) -> Result<i64> {
         TimeUnit::Nanosecond => time_ms.checked_mul(1_000_000),
     };
     converted.ok_or_else(|| {
-        Error::new(Code::MalformedRecord, format!("a window border at {time_ms} ms does not fit its column"))
+        Error::new(Code::MalformedRecord, format!("a window bound at {time_ms} ms is out of range for its column"))
     })
 }
 

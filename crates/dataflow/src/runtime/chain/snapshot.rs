@@ -145,7 +145,7 @@ impl OperatorChain {
                     frozen.push(FrozenOperator { uid, watermark, released, state, prepared, splits, memory });
                 }
                 None if state.is_empty() && prepared.is_none() => {}
-                None => return Err(Error::internal("it has state, but no uid to keep it under")),
+                None => return Err(Error::internal("the operator has state but no uid")),
             }
             Ok(())
         })?;

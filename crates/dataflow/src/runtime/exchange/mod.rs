@@ -85,8 +85,10 @@ impl Outputs {
     pub fn add(&mut self, exchange: &Exchange, senders: Vec<ChannelSender>) -> Result<usize> {
         let count = u32::try_from(senders.len()).unwrap_or(u32::MAX);
         let routing = match exchange {
-            Exchange::Chained => return Err(Error::internal("a chained edge is no exchange")),
-            Exchange::Forward if count != 1 => return Err(Error::internal("a forward exchange has one channel")),
+            Exchange::Chained => return Err(Error::internal("a chained edge is not an exchange")),
+            Exchange::Forward if count != 1 => {
+                return Err(Error::internal("a forward exchange must have exactly one channel"));
+            }
             Exchange::Forward => Routing::Forward,
             Exchange::Hash { keys } => Routing::Hash(Partitioner::new(keys.clone(), Parallelism::new(count)?)),
             Exchange::Rebalance => Routing::Rebalance { turn: 0 },

@@ -98,7 +98,7 @@ impl Partitioner {
 
 fn gather(batch: &Batch, rows: UInt32Array) -> Result<Batch> {
     let failed = |error: arrow_schema::ArrowError| {
-        Error::internal("could not divide a batch by its keys").with_detail(error.to_string())
+        Error::internal("could not partition a batch by key").with_detail(error.to_string())
     };
     let ops = match batch.ops_array() {
         Some(ops) => {

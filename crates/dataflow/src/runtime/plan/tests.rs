@@ -99,7 +99,7 @@ fn a_deployment_that_does_not_fit_together_is_refused() {
     let this = &managers()[0];
     let mut missing = two_managers(2);
     missing.placements.pop();
-    assert!(plan_subtasks(&missing, this).unwrap_err().message.contains("placed nowhere"));
+    assert!(plan_subtasks(&missing, this).unwrap_err().message.contains("has no placement"));
     let mut twice = two_managers(2);
     twice.placements.push(twice.placements[0].clone());
     assert!(plan_subtasks(&twice, this).unwrap_err().message.contains("placed twice"));

@@ -326,7 +326,7 @@ impl Operator for Spilling {
     }
 
     fn process(&mut self, _batch: Batch, _out: &mut dyn Collector) -> Result<()> {
-        Err(Error::internal("rows came without their input"))
+        Err(Error::internal("rows arrived without an input index"))
     }
 
     fn process_input(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
@@ -395,7 +395,7 @@ impl Operator for Spilling {
 
     fn freeze(&mut self, since: Since, memory: &Memory) -> Result<Frozen> {
         if self.disk.is_lent() || self.incomplete.is_some() || (self.is_used && !self.disk.is_empty()) {
-            return Err(Error::internal("a barrier came while state was on its way to the disk, or from it"));
+            return Err(Error::internal("a barrier arrived while state was being spilled or reloaded"));
         }
         self.has_fetched_all = false;
         let unrestored = self.restoring.as_mut().map(|restoring| restoring.unrestored(memory)).transpose()?;

@@ -253,7 +253,7 @@ impl Restoring {
     /// Ends a restore that [is done](Self::is_done).
     pub(super) fn finish(self) {
         let elapsed_ms = self.started.elapsed().as_millis() as u64;
-        info!(uid = self.stored.uid, elapsed_ms, "state restored while rows went on");
+        info!(uid = self.stored.uid, elapsed_ms, "state restored in the background");
         for snapshot in self.snapshots {
             let _aborted = snapshot.send(());
         }

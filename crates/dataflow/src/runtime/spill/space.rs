@@ -81,7 +81,7 @@ impl<T> Job<T> {
     /// Waits for the job's result.
     pub(super) async fn join(mut self) -> Result<T> {
         poll_fn(|cx| self.poll(cx)).await;
-        Self::take_if_done(&mut Some(self))?.ok_or_else(|| Error::internal("work on spilled state has no result"))
+        Self::take_if_done(&mut Some(self))?.ok_or_else(|| Error::internal("a spill task returned no result"))
     }
 
     /// Takes away a job that has ended, and answers what has come of it.
@@ -93,7 +93,7 @@ impl<T> Job<T> {
 }
 
 fn cut_short(error: tokio::task::JoinError) -> Error {
-    Error::internal("work on spilled state was cut short").with_detail(error.to_string())
+    Error::internal("a spill task was interrupted").with_detail(error.to_string())
 }
 
 /// The right to restore a key that takes much of the budget, which one operator of a TaskManager has at a time.

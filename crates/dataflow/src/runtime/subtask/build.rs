@@ -106,7 +106,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
 }
 
 fn cut_short(error: &tokio::task::JoinError) -> Error {
-    Error::internal("reading the snapshot was cut short").with_detail(error.to_string())
+    Error::internal("reading the snapshot was interrupted").with_detail(error.to_string())
 }
 
 /// The channels that were handed in, in the plan's order.
@@ -196,7 +196,7 @@ impl<'a> Builder<'a> {
             | OperatorSpec::Rank(_)
             | OperatorSpec::Over(_)
             | OperatorSpec::Pattern(_)
-            | OperatorSpec::Join(_) => return Err(Error::internal("it keeps state by key")),
+            | OperatorSpec::Join(_) => return Err(Error::internal("the operator unexpectedly has keyed state")),
             OperatorSpec::LookupJoin(spec) => {
                 let changes = self.factory.lookup(LookupContext {
                     spec: spec.as_ref().clone(),

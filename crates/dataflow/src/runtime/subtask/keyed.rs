@@ -21,7 +21,7 @@ use crate::runtime::spill::Make;
 
 /// The schema of one of an operator's inputs.
 pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: usize) -> Result<&'g SchemaRef> {
-    graph.input_schema(operator.id, input).ok_or_else(|| Error::internal("it has no input to take a schema from"))
+    graph.input_schema(operator.id, input).ok_or_else(|| Error::internal("the operator has no input schema"))
 }
 
 /// What makes an operator for a range of keys, with a clock to read processing time off; none if it keeps no state by key.

@@ -183,7 +183,8 @@ impl Subtask {
             GateEvent::Idle => Work::Idle,
             GateEvent::Barrier(aligned) => Work::Barrier(aligned),
             GateEvent::Cancelled(barrier) => {
-                let error = Error::new(Code::Cancelled, "the snapshot was given up before all inputs had its barrier");
+                let error =
+                    Error::new(Code::Cancelled, "the snapshot was aborted before its barrier arrived on all inputs");
                 Work::Decline(barrier, error)
             }
             GateEvent::End => Work::End,
@@ -249,8 +250,8 @@ impl Subtask {
             self.chain.freeze(barrier, self.snapshots.since(barrier))
         } else {
             // No change follows that could settle them.
-            Err(Error::unavailable("a row that cannot be computed has come, and what takes it back has not")
-                .with_hint("Try again: such a row is there for moments only, or fails the job."))
+            Err(Error::unavailable("a row failed evaluation and has not been retracted yet")
+                .with_hint("Try again: such a row is either retracted shortly or fails the job."))
         };
         self.chain.outputs().barrier(barrier, now)?;
         match frozen {
@@ -308,7 +309,7 @@ impl Subtask {
             Some(Control::Outcome { barrier, failure }) => self.on_outcome(barrier, failure)?,
             Some(Control::AddSplits { splits, are_held }) => {
                 if let Input::Source(reader) = &mut self.input {
-                    info!(subtask = %self.id, splits = splits.len(), are_held, "splits have come");
+                    info!(subtask = %self.id, splits = splits.len(), are_held, "splits assigned");
                     reader.add(splits, are_held, Instant::now(), &mut self.work)?;
                 }
             }
@@ -357,7 +358,7 @@ impl Subtask {
     fn outlive_stop(&mut self, later: BarrierId) -> Result<()> {
         match &self.phase {
             Phase::Stopping(stop) if stop.id < later => {
-                self.stop_failed(&Error::unavailable("what became of it was not heard"))
+                self.stop_failed(&Error::unavailable("its outcome was not received"))
             }
             _ => Ok(()),
         }
@@ -369,10 +370,10 @@ impl Subtask {
             Phase::Stopping(Barrier { stop: StopMode::Drain, .. }) => {
                 return Err(Error::new(Code::FailedPrecondition, "the job was drained, but its savepoint failed")
                     .with_detail(failure.to_string())
-                    .with_hint("The job goes on from its last completed snapshot."));
+                    .with_hint("The job resumes from its last completed snapshot."));
             }
             Phase::Stopping(stop) => {
-                info!(subtask = %self.id, snapshot = %stop.snapshot, %failure, "savepoint failed, reading on");
+                info!(subtask = %self.id, snapshot = %stop.snapshot, %failure, "savepoint failed, resuming reading");
                 self.phase = Phase::Reading;
             }
             Phase::Reading | Phase::Ending => {}

@@ -272,7 +272,8 @@ impl SnapshotPart {
         let started = Instant::now();
         let operators = frozen.into_iter().enumerate().map(|(place, operator)| self.write(place, operator, draft));
         let settled = async {
-            let gone = |_| Error::new(Code::Cancelled, "the subtask ended before its rows were settled");
+            let gone =
+                |_| Error::new(Code::Cancelled, "the subtask ended before rows that failed evaluation were retracted");
             try_join_all(open).await.map_err(gone)
         };
         let written = tokio::select! {
@@ -421,14 +422,14 @@ impl Draft {
             if written.given_up {
                 drop(written);
                 delete_files(&store, files.as_ref())?;
-                return Err(Error::new(Code::Cancelled, "the snapshot was given up"));
+                return Err(Error::new(Code::Cancelled, "the snapshot was aborted"));
             }
             written.files.extend_from_slice(files.as_ref());
             Ok(files)
         });
         writing
             .await
-            .map_err(|error| Error::internal("writing snapshot files was cut short").with_detail(error.to_string()))?
+            .map_err(|error| Error::internal("writing snapshot files was interrupted").with_detail(error.to_string()))?
     }
 
     /// The snapshot's from now on.
@@ -453,7 +454,7 @@ impl Drop for Draft {
         self.files.spawn_blocking(move || {
             let _until_deleted = writer;
             if let Err(error) = open_store(&directory).and_then(|store| delete_files(store.as_ref(), &files)) {
-                warn!(%snapshot, directory, %error, "files of a snapshot that was given up are left");
+                warn!(%snapshot, directory, %error, "could not remove the files of an aborted snapshot");
             }
         });
     }

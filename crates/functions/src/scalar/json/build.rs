@@ -197,7 +197,7 @@ fn json_document(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         Some(())
     })?;
     match wrong {
-        Some(text) => exec_err!("JSON('{text}') is no JSON"),
+        Some(text) => exec_err!("JSON('{text}') is not valid JSON"),
         None => Ok(written),
     }
 }

@@ -217,7 +217,7 @@ fn json_value(arguments: &Arguments<'_>, is_strict: bool) -> Result<ColumnarValu
                 otherwise(on_empty, "there is no value")
             }
             Some((true, Outcome::Values(_))) => otherwise(on_empty, "there is no value"),
-            Some(_) => otherwise(on_error, "the value is not of the type that is returned"),
+            Some(_) => otherwise(on_error, "the value does not match the return type"),
         }
     })?;
     let found = super::cast::cast(&found.finish()?, target, true)?;
@@ -368,8 +368,8 @@ fn parse(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
                 value.write(out);
                 Some(())
             }),
-            Some((text, Some(_))) if !attempt => return exec_err!("PARSE_JSON: '{text}' has a name twice"),
-            Some((text, None)) if !attempt => return exec_err!("PARSE_JSON: '{text}' is no JSON"),
+            Some((text, Some(_))) if !attempt => return exec_err!("PARSE_JSON: '{text}' has a duplicate key"),
+            Some((text, None)) if !attempt => return exec_err!("PARSE_JSON: '{text}' is not valid JSON"),
             _ => parsed.push(None),
         }
     }

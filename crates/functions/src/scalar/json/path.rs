@@ -101,7 +101,7 @@ impl Path {
     /// What the path finds in a text.
     pub(super) fn find<'a>(&self, text: &'a str) -> PathResult<'a> {
         let Ok(document) = serde_json::from_str::<&RawValue>(text) else {
-            return PathResult::Error("the text is no JSON");
+            return PathResult::Error("the input is not valid JSON");
         };
         self.find_from(document.get(), document.get())
     }
@@ -116,7 +116,7 @@ impl Path {
                 match (step, Kind::of(value)) {
                     (Step::Descend, _) => descend(value, DEPTH_MAX, &mut next),
                     (Step::Filter(_), Kind::Scalar | Kind::Null) if definite => {
-                        return PathResult::Error("a filter is about a list or an object");
+                        return PathResult::Error("a filter requires an array or an object");
                     }
                     // Behind `..` the elements come by themselves.
                     (Step::Filter(filter), Kind::List) if !descended => {
@@ -131,7 +131,7 @@ impl Path {
             definite &= step.is_definite();
             // Below a step that may lead to several values, those without the member are passed over.
             if definite && next.is_empty() {
-                return PathResult::Error("the path leads nowhere");
+                return PathResult::Error("the path does not exist");
             }
             (found, descended) = (next, *step == Step::Descend);
         }
@@ -168,13 +168,13 @@ fn step(text: &str, depth: u8) -> Result<(Step, &str), String> {
         if let Some(condition) = rest.trim_start().strip_prefix('?') {
             return Filter::parse(condition, depth).map(|(filter, rest)| (Step::Filter(filter), rest));
         }
-        let Some((inside, rest)) = bracketed(rest) else { return Err(format!("[{rest} has no end")) };
+        let Some((inside, rest)) = bracketed(rest) else { return Err(format!("[{rest} is unterminated")) };
         let step = match (quoted(inside.trim()), inside.trim()) {
             (Some((name, "")), _) => Step::Member(name),
             (_, "*") => Step::All,
             (_, places) => match elements(places) {
                 Some(step) => step,
-                None => return Err(format!("[{places}] is neither a place, nor a quoted name, nor [*]")),
+                None => return Err(format!("[{places}] is not an index, a quoted name or [*]")),
             },
         };
         return Ok((step, rest));
@@ -227,7 +227,7 @@ fn place(number: i64, length: usize) -> Option<usize> {
 fn name(text: &str) -> Result<(String, &str), String> {
     let end = text.find(['.', '[', '(', ')', ' ']).unwrap_or(text.len());
     match text.split_at(end) {
-        ("", _) => Err("a name is missing behind a point".to_owned()),
+        ("", _) => Err("a name is missing after a dot".to_owned()),
         (_, rest) if rest.starts_with(['(', ')', ' ']) => Err(format!("{rest} cannot follow a name")),
         (name, rest) => Ok((name.to_owned(), rest)),
     }
@@ -397,9 +397,9 @@ mod tests {
             find("$.*"),
             PathResult::Many(vec![r#"{"b": [1, {"c": "x"}, {"c": "y"}, {}]}"#, "2", "[0.5]", "\"z\"", "1", "2"])
         );
-        assert_eq!(find("$.a.b[9]"), PathResult::Error("the path leads nowhere"));
-        assert_eq!(find("$.c.b"), PathResult::Error("the path leads nowhere"));
-        assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), PathResult::Error("the text is no JSON"));
+        assert_eq!(find("$.a.b[9]"), PathResult::Error("the path does not exist"));
+        assert_eq!(find("$.c.b"), PathResult::Error("the path does not exist"));
+        assert_eq!(Path::parse("$").unwrap().find("{\"a\": 1"), PathResult::Error("the input is not valid JSON"));
     }
 
     /// Flink takes these paths and lacks the library to follow them.
@@ -415,14 +415,14 @@ mod tests {
     #[test]
     fn what_is_no_path_is_refused_with_the_reason() {
         for (path, reason) in [
-            ("$.", "a name is missing behind a point"),
-            ("$[a]", "[a] is neither a place, nor a quoted name, nor [*]"),
-            ("$['a'", "['a' has no end"),
+            ("$.", "a name is missing after a dot"),
+            ("$[a]", "[a] is not an index, a quoted name or [*]"),
+            ("$['a'", "['a' is unterminated"),
             ("$.a b", " b cannot follow a name"),
             ("$.a.width()", "there is no function width()"),
             ("$[?(@.a > )]", "expected a value or a path before )]"),
             ("$[?(@.a > 1]", "expected ) before ]"),
-            ("$[?(@.a =~ /(/)]", "/(/ is no regular expression"),
+            ("$[?(@.a =~ /(/)]", "/(/ is not a valid regular expression"),
             (&format!("$[?{}", "(".repeat(100_000)), "filters are nested too deeply"),
             (&format!("${}", "[?(@".repeat(1000) + &")]".repeat(1000)), "filters are nested too deeply"),
         ] {

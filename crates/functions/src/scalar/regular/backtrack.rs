@@ -22,7 +22,7 @@ pub(super) struct GaveUp;
 
 impl From<GaveUp> for DataFusionError {
     fn from(_: GaveUp) -> Self {
-        exec_datafusion_err!("a regular expression with look-around or back-references takes too long on this text")
+        exec_datafusion_err!("a regular expression with look-around or back-references takes too long on this string")
     }
 }
 
@@ -94,7 +94,7 @@ impl Program {
             HirKind::Literal(literal) => self.instructions.push(Instruction::Bytes(literal.0.clone())),
             HirKind::Class(Class::Unicode(class)) => self.instructions.push(Instruction::Class(class.clone())),
             HirKind::Class(Class::Bytes(class)) => {
-                self.instructions.push(Instruction::Class(class.to_unicode_class().ok_or("it is about bytes")?));
+                self.instructions.push(Instruction::Class(class.to_unicode_class().ok_or("it matches raw bytes")?));
             }
             HirKind::Look(look) => self.instructions.push(Instruction::Look(*look)),
             HirKind::Concat(parts) => parts.iter().try_for_each(|part| self.add(part))?,
@@ -162,7 +162,7 @@ impl Program {
         if let Some((case, wanted)) = mark.split_once('.') {
             let named = self.groups.iter().find(|(name, _)| name.as_deref() == Some(wanted));
             let group = named.or_else(|| self.groups.get(wanted.parse::<usize>().ok()?));
-            let (_, slot) = group.ok_or("it refers to a group that it does not have")?;
+            let (_, slot) = group.ok_or("it refers to a group that does not exist")?;
             self.instructions.push(Instruction::Again(*slot, case == "alike"));
             return Ok(());
         }

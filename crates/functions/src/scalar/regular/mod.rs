@@ -158,7 +158,9 @@ fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         });
         lengths.push(length);
     }
-    let DataType::List(element) = arguments.result else { return exec_err!("texts are a list") };
+    let DataType::List(element) = arguments.result else {
+        return exec_err!("the result type must be an array of strings");
+    };
     let (offsets, nulls) = (OffsetBuffer::from_lengths(lengths), NullBuffer::from(valid));
     let list: ArrayRef = Arc::new(ListArray::try_new(Arc::clone(element), offsets, values.finish()?, Some(nulls))?);
     arguments.finish(list)
@@ -192,7 +194,8 @@ fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// `text SIMILAR TO pattern`: the whole text, by SQL's regular expressions.
 fn similar(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let malformed = |regex: &str| exec_err!("SIMILAR TO a pattern that is none: as a regular expression '{regex}'");
+    let malformed =
+        |regex: &str| exec_err!("invalid SIMILAR TO pattern (translated to the regular expression '{regex}')");
     let pattern = arguments.text(1)?;
     let escape = if arguments.values.len() > 2 { constant_text(arguments, 2)?.chars().next() } else { None };
     let of_sql = |sql| of_sql(sql, escape);
@@ -254,7 +257,7 @@ pub(super) fn matches_whole(pattern: &str, text: &str) -> Option<bool> {
 /// ones at the end are left out, and an empty text has none.
 pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -> Result<Vec<&'t str>> {
     let Some(pattern) = pattern::pattern(pattern)? else {
-        return exec_err!("'{pattern}' is not a regular expression");
+        return exec_err!("'{pattern}' is not a valid regular expression");
     };
     let (mut parts, mut rest) = (Vec::new(), 0);
     pattern.each(text, 0, |found| {

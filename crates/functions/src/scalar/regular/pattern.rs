@@ -38,7 +38,7 @@ impl Pattern {
             Err(Refused::Unknown(reason)) => Err(reason.to_owned()),
             Err(Refused::Malformed) => Err("it is malformed".to_owned()),
         };
-        compiled.or_else(|reason| exec_err!("'{java}' is not a regular expression that Weir knows: {reason}"))
+        compiled.or_else(|reason| exec_err!("'{java}' is not a supported regular expression: {reason}"))
     }
 
     /// How many groups there are, with the match.

@@ -15,7 +15,11 @@ pub(super) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
     let stored = table.origins.iter().filter(|origin| **origin == Origin::Physical).count();
     if format == "raw" && stored != 1 && !table.connector.options.contains_key(KEY_FIELDS) {
         let what = format!("format 'raw' for the {stored} columns of table {}", table.name);
-        return Err(unsupported(table.location, what, "A record is the value of one column: declare it alone."));
+        return Err(unsupported(
+            table.location,
+            what,
+            "A raw record holds a single value: declare only one physical column.",
+        ));
     }
     check_options(table, format)?;
     let levels = match format.as_str() {
@@ -43,13 +47,14 @@ fn check_options(table: &Table, format: &str) -> Result<()> {
     let options = &table.connector.options;
     let lacks = |names: &[&str]| !names.iter().any(|name| options.contains_key(&format!("{format}.{name}")));
     let (missing, hint) = if format.ends_with("avro-confluent") && lacks(&["url", "schema-registry.url"]) {
-        ("url", "It names the schema registry: http://host:8081.")
+        ("url", "Set it to the URL of the schema registry: http://host:8081.")
     } else if format == "protobuf" && lacks(&["message-class-name"]) {
-        ("message-class-name", "It names the message that a record is, as in its .proto file.")
+        ("message-class-name", "Set it to the message type of the records, as named in the .proto file.")
     } else if format == "protobuf" && lacks(&["schema-file", "schema"]) {
         (
             "schema-file",
-            "It names the .proto file that defines the message, or a descriptor set of it; or write the text into 'protobuf.schema'.",
+            "Set it to the .proto file or descriptor set that defines the message, or put the definition in \
+             'protobuf.schema'.",
         )
     } else {
         return Ok(());
@@ -71,7 +76,7 @@ fn misfit(data_type: &DataType, levels: usize, is_parquet: bool) -> Option<(Stri
             Some((types::name(nested), "CAST it to STRING, or use format 'json'."))
         }
         DataType::Struct(fields) if fields.is_empty() && is_parquet => {
-            Some(("a ROW without fields".to_owned(), "Leave the column out, or use format 'json'."))
+            Some(("a ROW without fields".to_owned(), "Remove the column, or use format 'json'."))
         }
         DataType::Struct(fields) => fields.iter().find_map(|field| within(field.data_type())),
         DataType::List(element) => within(element.data_type()),

@@ -126,7 +126,8 @@ impl VolatileColumns {
                 }
                 for (column, role, result) in self.hazards(node, input, produced) {
                     warnings.push(format!(
-                        "column {} is {role} {}, but has a new value when its row is updated or deleted; {result}",
+                        "column {} is {role} {}, but is non-deterministic: its value differs when its row is \
+                         updated or deleted; {result}",
                         nodes[input.from].columns[column].name,
                         name(nodes, index)
                     ));
@@ -163,14 +164,14 @@ impl VolatileColumns {
         };
         if matches_rows && let Some(column) = self.ambiguous_column(input.from, produced) {
             let result = "the wrong row may be retracted unless the columns that it is computed from are selected too";
-            hazards.push((column, "needed to tell rows apart in", result));
+            hazards.push((column, "needed to identify rows in", result));
         }
         hazards
     }
 }
 
-const VOLATILE_FILTER: &str = "a filter reads the clock or another value that is new when a row is updated or deleted; a row \
-    that has passed the filter is not retracted if its retraction does not pass";
+const VOLATILE_FILTER: &str = "a filter on an updating input reads the clock or another non-deterministic value; a row that has passed \
+     the filter is not retracted if its retraction does not pass";
 
 /// Warns of a partitioned table of changes in which the events of one row can be in several partitions.
 fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
@@ -189,8 +190,9 @@ fn moving_rows_warning(node: &Node, produced: &[Produced]) -> Option<String> {
     };
     let column = (0..table.origins.len()).find(|column| is_partition(&table.origins[*column]) && !is_key(*column))?;
     Some(format!(
-        "table {} has changes, and its partition column {} is not part of its PRIMARY KEY; if the changes of one row are in \
-         several partitions, they are read out of order or retract the wrong row. If a row never moves, add the column to the key",
+        "table {} is a changelog, and its partition column {} is not part of its PRIMARY KEY; if the changes of \
+         one row are in several partitions, they are read out of order or retract the wrong row. If a row never \
+         moves, add the column to the key",
         table.name, table.columns[column].name
     ))
 }

@@ -79,11 +79,17 @@ impl<'a> Readings<'a> {
         call.argument.iter().chain(&call.filter).for_each(|expr| columns_of(expr, &mut |index| of.push(index / width)));
         of.dedup();
         if of.iter().any(|variable| *variable > self.variables.len()) {
-            return Err(invalid(at, format!("{} is over FIRST or LAST, which is one row", call.function.name())));
+            return Err(invalid(
+                at,
+                format!("{} cannot aggregate FIRST or LAST, which refer to a single row", call.function.name()),
+            ));
         }
         if of.len() > 1 {
-            return Err(invalid(at, format!("{} is over the rows of several variables", call.function.name()))
-                .with_hint("Aggregates take columns of one variable, or of none: SUM(A.price) * SUM(B.tax)."));
+            return Err(invalid(
+                at,
+                format!("{} cannot aggregate over several pattern variables", call.function.name()),
+            )
+            .with_hint("An aggregate can refer to at most one pattern variable: SUM(A.price) * SUM(B.tax)."));
         }
         let variable = of.first().and_then(|variable| variable.checked_sub(1));
         let over_input = |expr: &Expr| substitute(expr, &mut |index| column(index % width));

@@ -14,11 +14,11 @@ pub(super) fn of_pattern(pattern: &MatchRecognizePattern, at: Location) -> Resul
     add(pattern, at, &mut found)?;
     for (index, (name, _)) in found.iter().enumerate() {
         if found[..index].iter().any(|(other, _)| other.value == name.value) {
-            let what = format!("variable {} twice in a pattern", name.value);
+            let what = format!("using variable {} twice in a pattern", name.value);
             return Err(unsupported(
                 start(name.span, at),
                 what,
-                "Give the second one another name, and the same DEFINE.",
+                "Rename the second occurrence and give it the same DEFINE condition.",
             ));
         }
     }
@@ -27,8 +27,8 @@ pub(super) fn of_pattern(pattern: &MatchRecognizePattern, at: Location) -> Resul
     if let Some((name, _)) = last.map(|last| &found[last]).filter(|(_, last)| last.greedy) {
         let what = format!("a pattern that may end with the greedy variable {}", name.value);
         let hint = format!(
-            "Nobody knows before the next row whether it takes that, too. Name the row that ends it: PATTERN (… {0} END_ROW) with \
-            DEFINE END_ROW AS NOT (…); or let {0} take few: {0}+?.",
+            "The end of the match is not known until the next row arrives. Add a terminating variable: PATTERN \
+             (… {0} END_ROW) with DEFINE END_ROW AS NOT (…); or make {0} reluctant: {0}+?.",
             name.value
         );
         return Err(unsupported(start(name.span, at), what, hint));
@@ -36,8 +36,8 @@ pub(super) fn of_pattern(pattern: &MatchRecognizePattern, at: Location) -> Resul
     if found.iter().all(|(_, variable)| variable.rows_min == 0) {
         return Err(unsupported(
             at,
-            "a pattern that matches no rows",
-            "Let one variable take a row: A+ for A*, or B for B?.",
+            "a pattern that can produce an empty match",
+            "Require at least one row: write A+ instead of A*, or B instead of B?.",
         ));
     }
     Ok(found.into_iter().map(|(_, variable)| variable).collect())
@@ -60,12 +60,12 @@ fn add(pattern: &MatchRecognizePattern, at: Location, found: &mut Vec<(Ident, Va
                 of = inner;
             }
             let Symbol(symbol) = of else {
-                let hint = "Flink refuses it, too. Give each variable a quantifier of its own.";
-                return Err(unsupported(at, format!("a quantifier of several variables, as in {pattern}"), hint));
+                let hint = "Flink does not support it either. Give each variable its own quantifier.";
+                return Err(unsupported(at, format!("a quantifier on several variables, as in {pattern},"), hint));
             };
             let (min, max) = rows(quantifier);
             if max.is_some_and(|max| max == 0 || max < min) {
-                return Err(invalid(at, format!("{pattern} takes no rows")));
+                return Err(invalid(at, format!("{pattern} cannot match any rows")));
             }
             if reluctant && (min, max) == (0, Some(1)) {
                 return Err(unsupported(at, format!("the reluctant quantifier of {pattern}"), format!("Write {of}?.")));
@@ -75,12 +75,15 @@ fn add(pattern: &MatchRecognizePattern, at: Location, found: &mut Vec<(Ident, Va
             found.push(single(symbol, at, (min, max), greedy)?);
         }
         Alternation(_) => {
-            let hint = "Flink refuses it, too. Write a query for each, and UNION ALL; or let a condition say OR.";
+            let hint = "Flink does not support it either. Combine one query per alternative with UNION ALL, or use OR \
+                 in a condition.";
             return Err(unsupported(at, "| in a pattern", hint));
         }
-        Permute(_) => return Err(unsupported(at, "PERMUTE", "Flink refuses it, too. Write a query for each order.")),
+        Permute(_) => {
+            return Err(unsupported(at, "PERMUTE", "Flink does not support it either. Write a query for each order."));
+        }
         Exclude(_) => {
-            return Err(unsupported(at, "{- -} in a pattern", "Leave the braces out: a match gives one row."));
+            return Err(unsupported(at, "{- -} in a pattern", "Remove the braces: each match produces one row."));
         }
     }
     Ok(())
@@ -105,7 +108,7 @@ fn single(
     greedy: bool,
 ) -> Result<(Ident, Variable)> {
     let MatchRecognizeSymbol::Named(name) = symbol else {
-        let hint = "A stream has no end, and no first row that counts more than others. Leave it out.";
+        let hint = "Anchors have no meaning on an unbounded stream. Remove the anchor.";
         return Err(unsupported(at, format!("{symbol} in a pattern"), hint));
     };
     let variable = Variable { name: name.value.clone(), rows_min, rows_max, greedy, row: None, condition: None };
@@ -127,8 +130,11 @@ pub(super) fn skipped(skip: Option<&AfterMatchSkip>, variables: &[Variable], at:
     };
     let variable = &variables[index];
     if index == 0 && variable.rows_min > 0 && (!last || variable.rows_max == Some(1)) {
-        return Err(invalid(place, format!("matches begin with {}: the same one would be found for ever", name.value))
-            .with_hint("Write AFTER MATCH SKIP TO NEXT ROW."));
+        return Err(invalid(
+            place,
+            format!("matches begin with {}: skipping to it would cause an infinite loop", name.value),
+        )
+        .with_hint("Write AFTER MATCH SKIP TO NEXT ROW."));
     }
     Ok(if last { SkipTo::Last(index) } else { SkipTo::First(index) })
 }

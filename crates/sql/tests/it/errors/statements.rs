@@ -25,42 +25,42 @@ fn functions_of_users() {
     ]), @r##"
 CREATE FUNCTION f AS 'com.example.MyUdf';
     UNSUPPORTED: line 3, column 22: the function class com.example.MyUdf is not supported (Known classes: com.github.nexmark.flink.udf.CountChar.)
-    hint: Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.
+    hint: User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.
 CREATE FUNCTION count_char AS 'com.github.nexmark.flink.udf.CountChar' LANGUAGE PYTHON;
-    UNSUPPORTED: line 3, column 81: a function in another language than JAVA and SCALA is not supported
-    hint: Functions in other languages do not run here; docs/sql/functions.md lists those that are built in.
+    UNSUPPORTED: line 3, column 81: a function in a language other than JAVA or SCALA is not supported
+    hint: User-defined functions (UDFs) cannot run in Weir; docs/sql/functions.md lists the built-in functions.
 DROP FUNCTION nothing;
     INVALID_SQL: line 3, column 15: function nothing does not exist
     hint: Only functions that the script has created can be dropped.
 INSERT INTO out SELECT a, REGEXP_EXTRACT(b, '(?U)xy') FROM t;
-    INVALID_SQL: line 3, column 45: '(?U)xy' is not a regular expression that Weir knows: the flag U is not supported
-    hint: Write it without what is named.
+    INVALID_SQL: line 3, column 45: '(?U)xy' is not a supported regular expression: the flag U is not supported
+    hint: Rewrite the pattern without the unsupported construct.
 INSERT INTO out SELECT a, DATE_FORMAT(ts, 'yyyy-jj') FROM t;
     INVALID_SQL: line 3, column 43: the pattern 'yyyy-jj' has the unknown letter j
-    hint: Patterns are those of Java: 'yyyy-MM-dd HH:mm:ss'.
+    hint: Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.
 INSERT INTO out SELECT a, TO_TIMESTAMP(b, 'YYYY-MM') FROM t;
-    INVALID_SQL: line 3, column 43: the pattern 'YYYY-MM' has the letter Y, which no time is read from
-    hint: Patterns are those of Java: 'yyyy-MM-dd HH:mm:ss'.
+    INVALID_SQL: line 3, column 43: the pattern 'YYYY-MM' has the letter Y, which is not supported for parsing
+    hint: Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.
 INSERT INTO out SELECT a, JSON_VALUE(b, '$.a[x]') FROM t;
-    INVALID_SQL: line 3, column 41: '$.a[x]' is not a JSON path: [x] is neither a place, nor a quoted name, nor [*]
-    hint: Paths are like '$.a.b[0]', '$[''a key'']', 'lax $.list[*].name'.
+    INVALID_SQL: line 3, column 41: '$.a[x]' is not a JSON path: [x] is not an index, a quoted name or [*]
+    hint: Example paths: '$.a.b[0]', '$[''a key'']', 'lax $.list[*].name'.
 INSERT INTO out SELECT a, JSON_VALUE(b, '$.a' RETURNING DATE) FROM t;
     UNSUPPORTED: line 3, column 27: RETURNING DATE is not supported
-    hint: It takes STRING, BOOLEAN, INT, DOUBLE; CAST the result.
+    hint: Supported types are STRING, BOOLEAN, INT, DOUBLE; CAST the result.
 INSERT INTO out SELECT a, JSON_VALUE(b) FROM t;
     INVALID_SQL: line 3, column 39: expected: ,, found: )
 INSERT INTO out SELECT a, JSON_VALUE(b, '$.a' DEFAULT 1 ON NOTHING) FROM t;
     INVALID_SQL: line 3, column 57: expected: ON ERROR, found: ON
 INSERT INTO out SELECT a, JSON_OBJECT(b VALUE 1) FROM t;
-    INVALID_SQL: line 3, column 39: a key of JSON_OBJECT is a text literal
+    INVALID_SQL: line 3, column 39: a key of JSON_OBJECT must be a string literal
 INSERT INTO out SELECT MAP['a'], b FROM t;
-    INVALID_SQL: line 3, column 24: a MAP has a value for every key
+    INVALID_SQL: line 3, column 24: a MAP requires a value for every key
     hint: Write MAP['a', 1, 'b', 2].
 INSERT INTO out SELECT ARRAY_POSITION(a, 1), b FROM t;
     INVALID_SQL: line 3, column 24: ARRAY_POSITION takes an ARRAY, not INT
 INSERT INTO out SELECT CARDINALITY(ARRAY_CONCAT(ARRAY[1], ARRAY['x'])), b FROM t;
-    INVALID_SQL: line 3, column 36: ARRAY_CONCAT of arrays of (INT, STRING)
-    hint: CAST them to one type.
+    INVALID_SQL: line 3, column 36: ARRAY_CONCAT cannot combine arrays of (INT, STRING)
+    hint: CAST them to a common type.
 INSERT INTO out SELECT a, b FROM t WHERE (a, b) IN ((1, 'x'), (2));
     INVALID_SQL: line 3, column 64: (2) is not a list of 2 values
 INSERT INTO out SELECT a, b FROM t WHERE (a, b) < (1, 'x');
@@ -89,26 +89,26 @@ fn rows_of_the_script_and_of_each_row() {
         r#"INSERT INTO out SELECT c.a, d.b FROM (SELECT a, COUNT(*) AS n FROM t GROUP BY a) AS c JOIN t FOR SYSTEM_TIME AS OF PROCTIME() AS d ON c.n = d.a;"#,
     ]), @r##"
 INSERT INTO out VALUES (1, 'a'), (2);
-    INVALID_SQL: line 3, column 34: a row of VALUES has 1 values, the first one 2
+    INVALID_SQL: line 3, column 34: a row of VALUES has 1 values, but the first row has 2
 INSERT INTO out VALUES (1, 'a'), (TRUE, 'b');
-    INVALID_SQL: line 3, column 24: column 1 of VALUES has types that do not go together: (INT, BOOLEAN)
-    hint: CAST them to one type.
+    INVALID_SQL: line 3, column 24: column 1 of VALUES has incompatible types: (INT, BOOLEAN)
+    hint: CAST them to a common type.
 INSERT INTO out VALUES (1);
     INVALID_SQL: line 3, column 13: the query has 1 columns, but 2 are written to out (The query has (EXPR$0 INT NOT NULL), the table (a INT, b STRING).)
 INSERT INTO out SELECT a, 'x';
     INVALID_SQL: line 3, column 24: column a does not exist
-    hint: No column can be named here.
+    hint: Column references are not allowed here.
 INSERT INTO out SELECT x, b FROM t CROSS JOIN UNNEST(a) AS u (x);
     INVALID_SQL: line 3, column 54: UNNEST takes an ARRAY or MAP, not INT
     hint: Write FROM t CROSS JOIN UNNEST(t.elements) AS e (element).
 INSERT INTO out SELECT x, b FROM t CROSS JOIN UNNEST(ARRAY[1]) AS u (x, y);
-    INVALID_SQL: line 3, column 67: 2 names for the 1 columns of UNNEST
+    INVALID_SQL: line 3, column 67: 2 names specified for the 1 columns of UNNEST
     hint: Its columns are f0.
 INSERT INTO out SELECT x, b FROM t RIGHT JOIN UNNEST(ARRAY[1]) AS u (x) ON TRUE;
-    UNSUPPORTED: line 3, column 60: this JOIN with what is found for each row is not supported
+    UNSUPPORTED: line 3, column 60: this join type with a lookup table or UNNEST is not supported
     hint: INNER, CROSS and LEFT JOIN are supported.
 INSERT INTO out SELECT t.a, d.b FROM t JOIN t FOR SYSTEM_TIME AS OF t.ts AS d ON t.a = d.a;
-    INVALID_SQL: line 3, column 45: t AS d has no versions (It takes a table with a PRIMARY KEY and a WATERMARK, or a view with the first or last row of each key by event time.)
+    INVALID_SQL: line 3, column 45: t AS d is not a versioned table (A temporal join requires a table with a PRIMARY KEY and a WATERMARK, or a view with the first or last row of each key by event time.)
     hint: Write JOIN t FOR SYSTEM_TIME AS OF a.rowtime ON a.k = t.k, where k is the PRIMARY KEY of t, and both have a WATERMARK.
 INSERT INTO out SELECT t.a, d.b FROM t JOIN t FOR SYSTEM_TIME AS OF PROCTIME() AS d ON t.a > d.a;
     INVALID_SQL: line 3, column 88: a lookup join needs an equality with a column of the table
@@ -119,8 +119,8 @@ INSERT INTO out SELECT t.a, d.b FROM t JOIN d FOR SYSTEM_TIME AS OF PROCTIME() O
     INVALID_SQL: line 3, column 45: table d does not exist
     hint: Did you mean t? Names are case-sensitive.
 INSERT INTO out SELECT c.a, d.b FROM (SELECT a, COUNT(*) AS n FROM t GROUP BY a) AS c JOIN t FOR SYSTEM_TIME AS OF PROCTIME() AS d ON c.n = d.a;
-    UNSUPPORTED: line 1, column 14: looking table t up for rows that are updated or deleted is not supported
-    hint: Look it up before they are aggregated, or join it without FOR SYSTEM_TIME AS OF.
+    UNSUPPORTED: line 1, column 14: a lookup join with table t for rows that are updated or deleted is not supported
+    hint: Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF.
 "##);
 }
 
@@ -137,13 +137,13 @@ fn tables_like_others() {
         r#"CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'csv', 'lookup.cache' = 'PARTIAL');"#,
     ]), @r##"
 CREATE TABLE u LIKE missing;
-    INVALID_SQL: line 3, column 21: there is no table missing to be like
+    INVALID_SQL: line 3, column 21: table missing in the LIKE clause does not exist
     hint: Declare it first, with CREATE TABLE and its columns.
 CREATE TABLE u (c INT) LIKE t (INCLUDING EVERYTHING);
     INVALID_SQL: line 3, column 42: expected ALL, DISTRIBUTION, METADATA, GENERATED, CONSTRAINTS, WATERMARKS, OPTIONS, PARTITIONS, found EVERYTHING
 CREATE TABLE u (a INT) LIKE t;
-    INVALID_SQL: line 3, column 17: column a is declared in table t already
-    hint: Leave it out, or give it another name.
+    INVALID_SQL: line 3, column 17: column a is already declared in table t
+    hint: Remove or rename it.
 CREATE TABLE u WITH ('path' = '/y') LIKE t (EXCLUDING OPTIONS);
     INVALID_SQL: line 3, column 42: the table has no option 'connector'
     hint: Add WITH ('connector' = '…'). Connectors are ALL.
@@ -154,7 +154,7 @@ CREATE TABLE u (a INT) WITH ('connector' = 'single-row'); TABLE u;
     INVALID_SQL: line 3, column 44: there is no connector 'single-row'
     hint: Connectors are ALL.
 CREATE TABLE u (a INT) WITH ('connector.type' = 'filesystem', 'connector.path' = '/x', 'format.type' = 'csv', 'connector.topic' = 'y');
-    INVALID_SQL: line 3, column 111: option 'connector.topic' is in the style of Flink before 1.11
+    INVALID_SQL: line 3, column 111: option 'connector.topic' uses the legacy syntax of Flink before 1.11
     hint: Write WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'csv', 'topic' = 'y').
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'csv', 'lookup.cache' = 'PARTIAL');
     INVALID_ARGUMENT: line 3, column 108: option 'lookup.cache' does not take the value 'PARTIAL' (It takes one of 'FULL'.)
@@ -177,12 +177,12 @@ fn views_that_would_exhaust_the_stack_or_memory_are_refused() {
     let message = |script: &String| refusals(&[script])[script.len()..].trim().to_owned();
     insta::assert_snapshot!([&unions, &columns, &rows, &types, &lists].map(message).join("\n"), @r##"
 UNSUPPORTED: line 13, column 50: UNION of more than 1000 relations is not supported
-    hint: A view is written out wherever it is read: read it once, and group or join what it has.
-INVALID_SQL: line 14, column 20: SELECT gives more than 4000 columns
+    hint: A view is inlined wherever it is used: read it once, and group or join its rows.
+INVALID_SQL: line 14, column 20: SELECT returns more than 4000 columns
 INVALID_SQL: line 24, column 27: column a nests more than 20 types
-INVALID_SQL: line 3, column 145: a type nests more than 20 others
+INVALID_SQL: line 3, column 145: a type is nested more than 20 levels deep
     hint: Keep inner parts as JSON in a STRING.
-INVALID_SQL: line 3, column 149: a type nests more than 20 others
+INVALID_SQL: line 3, column 149: a type is nested more than 20 levels deep
     hint: Keep inner parts as JSON in a STRING.
 "##);
 }
@@ -192,7 +192,7 @@ fn a_batch_is_a_job_whose_tables_end() {
     insta::assert_snapshot!(refusals(&[r#"SET 'execution.runtime-mode' = 'batch';"#]), @r##"
 SET 'execution.runtime-mode' = 'batch';
     INVALID_ARGUMENT: line 3, column 1: option 'execution.runtime-mode' does not take the value 'batch'
-    hint: It takes 'streaming': a job whose tables end does so too, with the results of a batch.
+    hint: It takes 'streaming': a job over bounded tables finishes with the same results as in batch mode.
 "##);
 }
 
@@ -208,25 +208,25 @@ fn options_of_another_format_are_refused() {
         r#"INSERT INTO out SELECT a, b FROM t /*+ OPTIONS('csv.allow-comments' = 'true') */;"#,
     ]), @r##"
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'csv', 'json.ignore-parse-errors' = 'true');
-    INVALID_SQL: line 3, column 91: option 'json.ignore-parse-errors' does not go with 'format' = 'csv'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 91: option 'json.ignore-parse-errors' cannot be used with 'format' = 'csv'
+    hint: Remove it, or declare the table with another format.
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json', 'csv.allow-comments' = 'true');
-    INVALID_SQL: line 3, column 92: option 'csv.allow-comments' does not go with 'format' = 'json'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 92: option 'csv.allow-comments' cannot be used with 'format' = 'json'
+    hint: Remove it, or declare the table with another format.
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'debezium-json', 'json.fail-on-missing-field' = 'true');
-    INVALID_SQL: line 3, column 101: option 'json.fail-on-missing-field' does not go with 'format' = 'debezium-json'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 101: option 'json.fail-on-missing-field' cannot be used with 'format' = 'debezium-json'
+    hint: Remove it, or declare the table with another format.
 CREATE TABLE u (a INT) WITH ('connector' = 'stream-store', 'stream' = 's/t', 'format' = 'arrow', 'json.ignore-parse-errors' = 'true');
-    INVALID_SQL: line 3, column 98: option 'json.ignore-parse-errors' does not go with 'format' = 'arrow'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 98: option 'json.ignore-parse-errors' cannot be used with 'format' = 'arrow'
+    hint: Remove it, or declare the table with another format.
 CREATE TABLE u (a INT) WITH ('connector' = 'stream-store', 'stream' = 's/t', 'debezium-json.schema-include' = 'true');
-    INVALID_SQL: line 3, column 78: option 'debezium-json.schema-include' does not go with 'format' = 'json'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 78: option 'debezium-json.schema-include' cannot be used with 'format' = 'json'
+    hint: Remove it, or declare the table with another format.
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'json', 'json.fail-on-missing-field' = 'true', 'json.ignore-parse-errors' = 'true');
     INVALID_ARGUMENT: line 3, column 29: options 'json.fail-on-missing-field' and 'json.ignore-parse-errors' contradict each other
-    hint: Set one of them to 'true'.
+    hint: Set only one of them to 'true'.
 INSERT INTO out SELECT a, b FROM t /*+ OPTIONS('csv.allow-comments' = 'true') */;
-    INVALID_SQL: line 3, column 36: option 'csv.allow-comments' does not go with 'format' = 'json'
-    hint: Leave it out, or declare the table with another format.
+    INVALID_SQL: line 3, column 36: option 'csv.allow-comments' cannot be used with 'format' = 'json'
+    hint: Remove it, or declare the table with another format.
 "##);
 }

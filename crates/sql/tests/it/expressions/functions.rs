@@ -45,7 +45,7 @@ fn a_malformed_pattern_in_a_row_matches_nothing() {
     check(&format!("REGEXP_INSTR(u, {pattern})"), "INT", ["NULL", "1", "NULL"]);
     check(&format!("REGEXP_REPLACE(u, {pattern}, 'y')"), "STRING", ["NULL", "y", "NULL"]);
     check(&format!("REGEXP(u, {pattern})"), "BOOLEAN", ["false", "true", "NULL"]);
-    check_failure(&format!("u SIMILAR TO {pattern}"), "BOOLEAN", "SIMILAR TO a pattern that is none");
+    check_failure(&format!("u SIMILAR TO {pattern}"), "BOOLEAN", "invalid SIMILAR TO pattern");
     check_failure("REGEXP(u, CONCAT(s, '(?U)x'))", "BOOLEAN", "the flag U");
 }
 
@@ -103,7 +103,7 @@ fn occurrences_are_counted_from_either_end() {
         check_constant(&format!("INSTR({arguments})"), "INT", expected);
     }
     check("INSTR(s, 'l', i)", "INT", ["11", "0", "NULL"]);
-    check_failure("INSTR(s, 'l', 1, 0 * i)", "INT", "not for number 0");
+    check_failure("INSTR(s, 'l', 1, 0 * i)", "INT", "occurrence of at least 1, not 0");
 }
 
 #[test]
@@ -117,10 +117,10 @@ fn encodings_and_hashes() {
     check_constant("UNHEX('xyz')", "BYTES", "NULL");
     check_constant("TO_BASE64('hello')", "STRING", "aGVsbG8=");
     check_constant("FROM_BASE64('aGVsbG8=')", "STRING", "hello");
-    check_failure("FROM_BASE64(s)", "STRING", "'Hello, Wörld' is not in base64");
+    check_failure("FROM_BASE64(s)", "STRING", "'Hello, Wörld' is not valid base64");
     check_constant("ENCODE('ä', 'UTF-16')", "BYTES", "feff00e4");
     check_constant("DECODE(ENCODE('Wörld', 'ISO-8859-1'), 'ISO-8859-1')", "STRING", "Wörld");
-    check_failure("ENCODE(s, 'EBCDIC')", "BYTES", "there is no character set 'EBCDIC'");
+    check_failure("ENCODE(s, 'EBCDIC')", "BYTES", "unknown character set 'EBCDIC'");
     check("URL_ENCODE(s)", "STRING", ["Hello%2C+W%C3%B6rld", "", "NULL"]);
     check_constant("URL_DECODE('Hello%2C+W%C3%B6rld')", "STRING", "Hello, Wörld");
     check_constant("URL_DECODE('100%')", "STRING", "NULL");
@@ -180,7 +180,7 @@ fn arrays() {
     check("ARRAY_JOIN(ARRAY['a', s, 'b'], '-')", "STRING", ["a-Hello, Wörld-b", "a--b", "a-b"]);
     check("ARRAY_JOIN(ARRAY['a', s, 'b'], '-', '?')", "STRING", ["a-Hello, Wörld-b", "a--b", "a-?-b"]);
     check("ELEMENT(ARRAY[i])", "INT", ["7", "-7", "NULL"]);
-    check_failure("ELEMENT(ARRAY[i, i])", "INT", "ELEMENT takes an array of one element, not of 2");
+    check_failure("ELEMENT(ARRAY[i, i])", "INT", "ELEMENT requires an array of at most one element, not 2");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn json_that_is_read() {
     check_constant("JSON_VALUE('{\"a\": 0.12345678901234567890}', '$.a')", "STRING", "0.12345678901234567890");
     check_constant("JSON_VALUE('{\"a\": 1e2}', '$.a' RETURNING DOUBLE)", "DOUBLE", "100.0");
     check("JSON_VALUE(s, '$.a')", "STRING", ["NULL", "NULL", "NULL"]);
-    check_failure("JSON_VALUE(s, '$.a' ERROR ON ERROR)", "STRING", "JSON_VALUE: the text is no JSON");
+    check_failure("JSON_VALUE(s, '$.a' ERROR ON ERROR)", "STRING", "JSON_VALUE: the input is not valid JSON");
     check("JSON_VALUE(CONCAT('{\"x\": ', CAST(i AS STRING), '}'), '$.x')", "STRING", ["7", "-7", "NULL"]);
 }
 

@@ -28,8 +28,11 @@ fn the_watermark_is_asked_for_behind_a_join_if_it_is_written_there() {
 #[test]
 fn the_watermark_is_refused_where_there_is_none() {
     for (query, said) in [
-        ("SELECT CURRENT_WATERMARK(ts + INTERVAL '1' SECOND) FROM e", "CURRENT_WATERMARK takes a column of event time"),
-        ("SELECT CURRENT_WATERMARK() FROM e", "CURRENT_WATERMARK takes a column of event time"),
+        (
+            "SELECT CURRENT_WATERMARK(ts + INTERVAL '1' SECOND) FROM e",
+            "CURRENT_WATERMARK requires an event time column",
+        ),
+        ("SELECT CURRENT_WATERMARK() FROM e", "CURRENT_WATERMARK requires an event time column"),
         ("SELECT SOURCE_WATERMARK() FROM e", "SOURCE_WATERMARK cannot be used here"),
         (
             "SELECT a.id FROM e a JOIN e b ON a.id = b.id AND b.ts > CURRENT_WATERMARK(a.ts)",
@@ -47,12 +50,12 @@ fn what_is_taken_without_an_effect_is_remarked_on() {
     for (statement, remark) in [
         (
             table("(ts TIMESTAMP(3), WATERMARK FOR ts AS SOURCE_WATERMARK())"),
-            "line 3: connector 'datagen' has no watermarks of its own, so ts is no event time",
+            "line 3: connector 'datagen' has no watermarks of its own, so ts is not an event time attribute",
         ),
         (table("(id INT) DISTRIBUTED INTO 4 BUCKETS"), "line 3: DISTRIBUTED has no effect"),
         (
             "CREATE VIEW v AS SELECT REGEXP_COUNT(k, '(') FROM e".to_owned(),
-            "line 3: '(' is no regular expression, so REGEXP_COUNT is NULL",
+            "line 3: '(' is not a valid regular expression, so REGEXP_COUNT is NULL",
         ),
     ] {
         let warnings = planned(&statement).unwrap().warnings;

@@ -335,11 +335,11 @@ fn a_plan_keeps_the_table_as_it_was_when_the_insert_was_written() {
 fn alter_table_refuses_what_does_not_fit() {
     let table = "CREATE TABLE t (a INT, b STRING) WITH ('connector' = 'datagen');";
     for (change, expected) in [
-        ("ADD a INT", "column a exists already"),
+        ("ADD a INT", "column a already exists"),
         ("MODIFY c INT", "table t has no column c"),
         ("DROP (c)", "table t has no column c"),
-        ("RENAME a TO b", "column b exists already"),
-        ("ADD PRIMARY KEY (a)", "a PRIMARY KEY is not enforced"),
+        ("RENAME a TO b", "column b already exists"),
+        ("ADD PRIMARY KEY (a)", "a PRIMARY KEY cannot be enforced"),
         ("DROP WATERMARK", "the table has no WATERMARK"),
         ("TURN", "expected RENAME, SET, RESET, ADD, MODIFY or DROP"),
     ] {
@@ -372,10 +372,13 @@ default_database
 ");
     for (script, expected) in [
         ("USE x;", "database x does not exist"),
-        ("CREATE DATABASE d; CREATE DATABASE d;", "database d exists already"),
+        ("CREATE DATABASE d; CREATE DATABASE d;", "database d already exists"),
         ("CREATE DATABASE d; USE d; DROP DATABASE d;", "database d is in use"),
         ("CREATE TABLE x.t (a INT) WITH ('connector' = 'datagen');", "database x does not exist"),
-        ("CREATE DATABASE d; CREATE TABLE d.t (a INT) WITH ('connector' = 'datagen'); DROP DATABASE d;", "has a table"),
+        (
+            "CREATE DATABASE d; CREATE TABLE d.t (a INT) WITH ('connector' = 'datagen'); DROP DATABASE d;",
+            "is not empty: it contains",
+        ),
     ] {
         let error = plan(script, &PlanContext::default()).unwrap_err();
         assert!(error.message.contains(expected), "{script}: {error}");
@@ -412,7 +415,7 @@ f
 lower
 ");
     for (statement, expected) in [
-        ("ALTER VIEW v AS SELECT 1 AS a;", "there is no view v"),
+        ("ALTER VIEW v AS SELECT 1 AS a;", "view v does not exist"),
         ("CREATE VIEW v AS SELECT 1 AS a; DROP VIEW v; SHOW CREATE VIEW v;", "table v does not exist"),
     ] {
         let error = plan(statement, &PlanContext::default()).unwrap_err();

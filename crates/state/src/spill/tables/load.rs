@@ -298,9 +298,9 @@ pub fn key_too_large(hash: u64, bytes: u64) -> Error {
         Code::ResourceExhausted,
         format!("the key with hash {hash:016x} exceeds the TaskManager's memory budget"),
     )
-    .with_detail(format!("a key is worked on as a whole, and this one has more than {bytes} bytes"))
+    .with_detail(format!("all state of a key must fit in memory, and this key has more than {bytes} bytes"))
     .with_hint(
-        "Raise the TaskManager's memory_budget, group or join by more columns, or give state a time to live. `weir \
-             snapshots query` finds the key by its key_hash.",
+        "Raise the TaskManager's memory_budget, group or join by more columns, or set a state TTL. `weir \
+         snapshots query` finds the key by its key_hash.",
     )
 }

@@ -73,7 +73,7 @@ impl Index {
             return Ok(());
         }
         if wanted > KEYS_MAX {
-            return Err(Error::new(Code::Unsupported, "a state table holds 3·2³⁰ keys already")
+            return Err(Error::new(Code::Unsupported, "a state table has reached the limit of 3·2³⁰ keys")
                 .with_hint("Raise the parallelism, so that each subtask holds fewer keys."));
         }
         self.grow(wanted);

@@ -320,8 +320,10 @@ impl KeyTable {
     /// Adds the key that another table has in a slot, with a word behind it that tells it from all others here. It cannot be
     /// looked up.
     pub(crate) fn push_numbered(&mut self, other: &Self, slot: u32, number: i64) -> Result<()> {
-        let (last, columns) =
-            self.columns.split_last_mut().ok_or_else(|| Error::internal("a table without a column for numbers"))?;
+        let (last, columns) = self
+            .columns
+            .split_last_mut()
+            .ok_or_else(|| Error::internal("a table has no column for sequence numbers"))?;
         for (column, other) in columns.iter_mut().zip(&other.columns) {
             column.push(other.value(slot))?;
         }
@@ -411,7 +413,7 @@ pub(crate) fn next_slot(free: &mut Free, slots: usize) -> Result<(u32, bool)> {
         Some(slot) => Ok((slot, false)),
         None => match u32::try_from(slots) {
             Ok(slot) => Ok((slot, true)),
-            Err(_) => Err(Error::new(Code::Unsupported, "a state table holds 2³² keys already")
+            Err(_) => Err(Error::new(Code::Unsupported, "a state table has reached the limit of 2³² keys")
                 .with_hint("Raise the parallelism, so that each subtask holds fewer keys.")),
         },
     }

@@ -60,7 +60,7 @@ impl Growing {
         if !self.chunks.last().is_some_and(|chunk| has_room(chunk, len)) {
             // What is left of the last chunk stays empty.
             self.bytes += self.chunks.last().map_or(0, |full| CHUNK_BYTES.saturating_sub(full.values().len()));
-            let too_many = |_| Error::new(Code::Unsupported, "a state table holds 2³² rows already");
+            let too_many = |_| Error::new(Code::Unsupported, "a state table has reached the limit of 2³² rows");
             self.firsts.push(u32::try_from(self.offsets.len()).map_err(too_many)?);
             // As in an arena: there may be very many small tables.
             let capacity = if self.chunks.is_empty() { 0 } else { len.max(CHUNK_BYTES) };

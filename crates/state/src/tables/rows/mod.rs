@@ -76,7 +76,7 @@ impl FrozenBytes {
 }
 
 fn stays() -> Error {
-    Error::internal("a row of a table whose rows stay was to be changed")
+    Error::internal("cannot modify a row of an append-only state table")
 }
 
 impl PackedRows {

@@ -113,7 +113,7 @@ fn numbered(mut input: Input, numbers: Values) -> Result<(Input, i64)> {
 }
 
 fn no_borders() -> Error {
-    Error::internal("sessions without numbers, starts and ends")
+    Error::internal("session state has no number, start and end columns")
 }
 
 fn number_field() -> Field {

@@ -117,7 +117,8 @@ impl Summary {
 }
 
 fn made<'a>(value: Option<String>) -> PathResult<'a> {
-    value.map_or(PathResult::Error("the end of the path does not go with what it has found"), PathResult::Made)
+    value
+        .map_or(PathResult::Error("the last step of the path cannot be applied to the matched value"), PathResult::Made)
 }
 
 fn in_quotes(name: &str) -> String {

@@ -284,12 +284,12 @@ impl<'a> Reader<'a> {
             escaped = byte == b'\\' && !escaped;
             is_end
         };
-        let end = self.rest.bytes().position(is_end).ok_or("a regular expression has no end")?;
+        let end = self.rest.bytes().position(is_end).ok_or("unterminated regular expression")?;
         let written = self.take(end);
         self.expect("/")?;
         let flags = self.take(self.rest.bytes().take_while(u8::is_ascii_alphabetic).count());
         let pattern = format!("(?{flags}:{written})");
-        matches_whole(&pattern, "").ok_or_else(|| format!("/{written}/{flags} is no regular expression"))?;
+        matches_whole(&pattern, "").ok_or_else(|| format!("/{written}/{flags} is not a valid regular expression"))?;
         Ok(pattern)
     }
 }
