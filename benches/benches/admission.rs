@@ -53,12 +53,14 @@ fn reserve(of: u64, kind: SnapshotKind, barrier: u64) -> Command {
 }
 
 fn complete(snapshot: SnapshotId) -> Command {
-    let (nonce, contents) = (Nonce(snapshot.to_string()), Contents { bytes: BYTES, ..Contents::default() });
+    let nonce = Nonce(snapshot.to_string());
+    let contents = Contents { bytes: BYTES, ..Contents::default() };
     Command::Complete(Box::new(Completion::new(snapshot, nonce, contents)))
 }
 
 fn new_job(number: u64) -> Command {
-    let (namespace, owner) = (format!("namespace-{}", number % 10), format!("owner-{}", number % 25));
+    let namespace = format!("namespace-{}", number % 10);
+    let owner = format!("owner-{}", number % 25);
     let graph = JobGraph {
         name: format!("job-{number}"),
         options: JobOptions { checkpoints_retained: 3, ..JobOptions::default() },

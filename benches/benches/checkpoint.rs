@@ -145,7 +145,8 @@ fn main() {
     println!("| ---: | ---: | ---: | ---: | ---: | ---: |");
     for keys in keys.split(',').map(|keys| keys.trim().parse::<u64>().unwrap()) {
         let directory = tempfile::tempdir_in(&root).unwrap();
-        let (operator, runs) = (operator(), Runs::default());
+        let operator = operator();
+        let runs = Runs::default();
         let path = directory.path().to_owned();
         let mut subtask = Subtask { operator, keys, next: 0, directory: path, number: 0, runs };
         subtask.change(keys);

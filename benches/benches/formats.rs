@@ -116,7 +116,8 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
         store_address: StoreAddress::default(),
         name: "bench".to_owned(),
     };
-    let (mut source, mut count) = (Connectors.source(context).unwrap(), 0);
+    let mut source = Connectors.source(context).unwrap();
+    let mut count = 0;
     loop {
         match source.next().await.unwrap() {
             SourceEvent::Rows { rows, .. } => count += rows.num_rows(),
@@ -127,7 +128,8 @@ async fn read(connector: ConnectorSpec, file: &str, schema: &RecordBatch) -> usi
 }
 
 fn reading(criterion: &mut Criterion) {
-    let (runtime, rows) = (Runtime::new().unwrap(), rows());
+    let runtime = Runtime::new().unwrap();
+    let rows = rows();
     let mut group = criterion.benchmark_group("formats");
     group.throughput(Throughput::Elements(ROWS as u64)).sample_size(10);
     let protobuf = [("protobuf.schema", MESSAGE), ("protobuf.message-class-name", "Bid")];
@@ -169,7 +171,8 @@ fn reading(criterion: &mut Criterion) {
 
 /// Both make the file durable.
 fn writing(criterion: &mut Criterion) {
-    let (runtime, rows) = (Runtime::new().unwrap(), rows());
+    let runtime = Runtime::new().unwrap();
+    let rows = rows();
     let mut group = criterion.benchmark_group("formats");
     group.throughput(Throughput::Elements(ROWS as u64)).sample_size(10);
     let own = |path: &Path| {

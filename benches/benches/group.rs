@@ -60,9 +60,12 @@ impl Draw {
 /// Bids of the rows from `first` on: half of them on a hot auction and by way of a hot channel, three of four by a hot bidder.
 fn bids(draw: &mut Draw, first: usize) -> RecordBatch {
     let mut channels = Vec::with_capacity(BATCH_ROWS);
-    let (mut auctions, mut bidders, mut prices) = (Vec::new(), Vec::new(), Vec::new());
+    let mut auctions = Vec::new();
+    let mut bidders = Vec::new();
+    let mut prices = Vec::new();
     for row in first as u64..(first + BATCH_ROWS) as u64 {
-        let (last_auction, last_person) = (row * 3 / 46, row / 46);
+        let last_auction = row * 3 / 46;
+        let last_person = row / 46;
         channels.push(match draw.below(2) {
             0 => ["Google", "Facebook", "Baidu", "Apple"][draw.below(4) as usize].to_owned(),
             _ => format!("channel-{}", draw.below(10_000)),
@@ -110,7 +113,9 @@ fn operator(keys: &[usize], aggregates: Vec<AggregateSpec>) -> GroupAggregate {
         Field::new(format!("a{index}"), data_type, call.function != AggregateFunction::Count)
     });
     let output = Arc::new(Schema::new(fields.chain(results).collect::<Vec<_>>()));
-    let (keys, retracting, update_before) = (keys.to_vec(), false, false);
+    let keys = keys.to_vec();
+    let retracting = false;
+    let update_before = false;
     let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end: None, combined: false };
     GroupAggregate::new(&spec, &input, output, KeyRange::FULL).unwrap()
 }
@@ -123,8 +128,10 @@ fn nexmark(criterion: &mut Criterion) {
     let call = |function, argument| AggregateSpec { function, argument: Some(argument), distinct: false, filter: None };
     let distinct = || [counts(None), counts(Some(BIDDER)), counts(Some(AUCTION))].concat();
     let minute = call(AggregateFunction::Max, MINUTE);
-    let (min, max) = (call(AggregateFunction::Min, PRICE), call(AggregateFunction::Max, PRICE));
-    let (avg, sum) = (call(AggregateFunction::Avg, PRICE), call(AggregateFunction::Sum, PRICE));
+    let min = call(AggregateFunction::Min, PRICE);
+    let max = call(AggregateFunction::Max, PRICE);
+    let avg = call(AggregateFunction::Avg, PRICE);
+    let sum = call(AggregateFunction::Sum, PRICE);
     let queries = [
         ("q15", vec![DAY], distinct()),
         ("q16", vec![CHANNEL, DAY], [vec![minute], distinct()].concat()),

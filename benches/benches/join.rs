@@ -55,7 +55,8 @@ fn planned(condition: &str, right_changes: bool) -> (impl Fn() -> Join, [SchemaR
     let (operator, mut spec) = joins.into_iter().next().unwrap();
     spec.inputs[1].retracting = right_changes;
     let inputs = [0, 1].map(|input| Arc::clone(graph.input_schema(operator.id, input).unwrap()));
-    let (schemas, output) = (inputs.clone(), Arc::clone(&operator.schema));
+    let schemas = inputs.clone();
+    let output = Arc::clone(&operator.schema);
     (move || Join::new(&spec, [&inputs[0], &inputs[1]], Arc::clone(&output), KeyRange::FULL).unwrap(), schemas)
 }
 

@@ -46,7 +46,8 @@ impl Cluster {
     }
 
     fn register(&mut self, number: u32) {
-        let (task_manager, session) = (TaskManagerId::new(format!("tm-{number}")).unwrap(), SessionId(number.into()));
+        let task_manager = TaskManagerId::new(format!("tm-{number}")).unwrap();
+        let session = SessionId(number.into());
         self.task_managers.insert(task_manager.clone(), (session, BTreeMap::new()));
         let registration = Registration {
             cluster: None,
@@ -165,7 +166,8 @@ impl Cluster {
         };
         match message {
             ToTaskManager::Deploy(deployment) => {
-                let (job, attempt) = (&deployment.job, deployment.attempt);
+                let job = &deployment.job;
+                let attempt = deployment.attempt;
                 let id = |at: &Placement| SubtaskId { job: job.clone(), chain: at.chain, index: at.index, attempt };
                 let subtasks: Vec<_> = deployment.placements.iter().map(id).collect();
                 jobs.insert(job.clone(), subtasks.clone());

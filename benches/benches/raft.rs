@@ -46,7 +46,8 @@ async fn propose(node: &Node<Counter>, clients: u64, count: u64) -> Duration {
     let started = Instant::now();
     let tasks: Vec<_> = (0..clients)
         .map(|client| {
-            let (node, payload) = (node.clone(), payload.clone());
+            let node = node.clone();
+            let payload = payload.clone();
             let share = count / clients + u64::from(client < count % clients);
             tokio::spawn(async move {
                 for _ in 0..share {
@@ -78,10 +79,12 @@ impl Transport for Link {
 async fn found(members: u64) -> (Vec<Node<Counter>>, Vec<TempDir>) {
     let network = Network::new();
     let founders: Vec<NodeId> = (1..=members).map(|id| NodeId::new(id).unwrap()).collect();
-    let (mut nodes, mut directories) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut directories = Vec::new();
     for founder in &founders {
         let directory = tempfile::tempdir_in(".").unwrap();
-        let (config, from) = (Config::new(*founder, founders.clone()), founder.get());
+        let config = Config::new(*founder, founders.clone());
+        let from = founder.get();
         let link = Link { network: network.clone(), from };
         let node = Node::start(config, directory.path(), Counter::default(), link).unwrap();
         let receiver = node.clone();

@@ -63,10 +63,12 @@ fn bids() -> Vec<RecordBatch> {
     let noise = "abcdefghijklmnopqrstuvwxyz".repeat(8);
     let batch = |batch: usize| {
         let rows = batch * BATCH_ROWS..(batch + 1) * BATCH_ROWS;
-        let (mut numbers, mut texts) = (vec![Vec::new(); 4], vec![Vec::new(); 3]);
+        let mut numbers = vec![Vec::new(); 4];
+        let mut texts = vec![Vec::new(); 3];
         for row in rows {
             // Of 50 events, 46 are bids, 3 auctions and one is a person.
-            let (auctions, people) = ((row * 3 / 46) as i64, (row / 46) as i64);
+            let auctions = (row * 3 / 46) as i64;
+            let people = (row / 46) as i64;
             numbers[0].push(if draw(2) > 0 { auctions / 100 * 100 } else { (auctions - draw(100)).max(0) });
             numbers[1].push(if draw(4) > 0 { people / 100 * 100 } else { (people - draw(1000)).max(0) });
             numbers[2].push(10i64.pow(draw(7) as u32) * (100 + draw(900)) / 100);

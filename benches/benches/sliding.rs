@@ -169,7 +169,9 @@ fn updates(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new("rows", rows), |bencher| {
             let built =
                 weir_dataflow::over::build(&spec, &input(), Arc::clone(&output), KeyRange::FULL, &StateTtl::default());
-            let (mut operator, mut out, batches) = (built.unwrap(), Count(0), batches(rows));
+            let mut operator = built.unwrap();
+            let mut out = Count(0);
+            let batches = batches(rows);
             batches.iter().for_each(|(batch, _)| operator.process(batch.clone(), &mut out).unwrap());
             let comes = batches[0].0.slice(500, 1);
             let goes = Batch { ops: Some(vec![RowOp::Delete as u8].into()), ..comes.clone() };

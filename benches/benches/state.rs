@@ -32,7 +32,8 @@ struct State {
 
 fn fill() -> State {
     let mut state = State { keys: KeyTable::new(&[Form::Word], 0), counts: Pages::new() };
-    let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut slots = Vec::new();
     let all: Vec<i64> = (0..KEYS as i64).map(|key| key.wrapping_mul(7919)).collect();
     for chunk in all.chunks(BATCH_ROWS) {
         let column: ArrayRef = Arc::new(Int64Array::from(chunk.to_vec()));
@@ -46,8 +47,8 @@ fn fill() -> State {
 }
 
 fn freeze(state: &mut State) -> FrozenTable {
-    let (keys, counts) =
-        (Arc::new(vec![state.keys.freeze(Since::Start, &uncounted())]), state.counts.freeze(&uncounted()));
+    let keys = Arc::new(vec![state.keys.freeze(Since::Start, &uncounted())]);
+    let counts = state.counts.freeze(&uncounted());
     FrozenTable::of_keys("counts", &keys)
         .with_column(
             Field::new("key", DataType::Int64, true),

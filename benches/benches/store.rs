@@ -52,7 +52,8 @@ fn blocks(c: &mut Criterion) {
         });
     });
     let check = || {
-        let (count, time) = (built.record_count(), built.max_event_time_ms());
+        let count = built.record_count();
+        let time = built.max_event_time_ms();
         RecordBlock::check(built.format(), count, time, built.crc(), built.payload().clone()).unwrap()
     };
     group.bench_function("check", |b| b.iter(check));

@@ -20,7 +20,8 @@ pub fn run(work: impl Future<Output = Result<()>> + Send + 'static) -> ExitCode 
     let outcome = runtime.context("could not start the runtime").and_then(|runtime| {
         runtime.block_on(async {
             let mut work = tokio::spawn(work);
-            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut terminate = signal(SignalKind::terminate())?;
             tokio::select! {
                 ended = &mut work => return Ok(Some(ended?)),
                 _ = interrupt.recv() => {}

@@ -323,7 +323,8 @@ impl Cluster {
     pub fn restart_with(&mut self, name: &str, environment: &[(&str, String)]) {
         let process = self.process_mut(name);
         assert!(process.child.try_wait().expect("a child of this process").is_some(), "{name} still runs");
-        let (binary, arguments) = (process.binary, process.arguments.clone());
+        let binary = process.binary;
+        let arguments = process.arguments.clone();
         let listen = ["rpc", "exchange"].into_iter().find_map(|key| process.addresses.get(key).ok());
         let listen = listen.expect("a listener").to_string();
         let (child, addresses) = self.spawn(name, binary, &arguments, &listen, environment);

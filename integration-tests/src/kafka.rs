@@ -71,7 +71,8 @@ impl Topics {
         let topics = self.client.describe(&[topic]).await.expect("the topic");
         let all: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
         for (row, turn) in rows.iter().zip(all.iter().cycle()) {
-            let (partition, value) = (partition.or(Some(turn.partition)), row.to_string());
+            let partition = partition.or(Some(turn.partition));
+            let value = row.to_string();
             let record = NewRecord { topic, partition, value: Some(value.as_bytes()), ..NewRecord::default() };
             producer.send(&record).await.expect("a record");
         }

@@ -8,7 +8,9 @@ use serde_json::Value;
 /// Howard Hinnant's `days_from_civil`.
 pub fn millis(text: &str) -> i64 {
     let number = |range: std::ops::Range<usize>| -> i64 { text[range].parse().expect("digits") };
-    let (year, month, day) = (number(0..4), number(5..7), number(8..10));
+    let year = number(0..4);
+    let month = number(5..7);
+    let day = number(8..10);
     let shifted = if month <= 2 { year - 1 } else { year };
     let era = shifted.div_euclid(400);
     let year_of_era = shifted - era * 400;

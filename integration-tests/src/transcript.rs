@@ -127,7 +127,8 @@ fn first_difference(wanted: &str, seen: &str) -> Option<String> {
     let mut wanted_lines = wanted.trim_end().lines();
     let mut seen_lines = seen.trim_end().lines();
     loop {
-        let (wanted, seen) = (wanted_lines.next(), seen_lines.next());
+        let wanted = wanted_lines.next();
+        let seen = seen_lines.next();
         if wanted == seen {
             command = wanted.filter(|line| line.starts_with("$ ")).unwrap_or(command);
             wanted?;
@@ -141,7 +142,9 @@ fn first_difference(wanted: &str, seen: &str) -> Option<String> {
 
 /// The words of a command; quotes keep blanks together.
 fn words(command: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
     for character in command.chars() {
         match (quote, character) {
             (Some(open), _) if character == open => quote = None,

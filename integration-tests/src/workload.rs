@@ -12,7 +12,8 @@ pub fn readings(from: u64, count: u64) -> Vec<Value> {
     let reading = |i: u64| {
         let random = i.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let at_ms = i * 10 + 2_000 - random % 2_000;
-        let (second, ms) = (at_ms / 1000, at_ms % 1000);
+        let second = at_ms / 1000;
+        let ms = at_ms % 1000;
         let at = format!("2026-01-01T{:02}:{:02}:{:02}.{ms:03}Z", second / 3600, second / 60 % 60, second % 60);
         json!({"sensor": format!("s{}", random % 10), "reading": random % 100, "at": at})
     };

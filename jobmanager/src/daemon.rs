@@ -262,11 +262,13 @@ impl LeadershipLoop {
     async fn lead(&self, term: Term, leadership: Shutdown) -> Result<()> {
         let (events, inbox) = tokio::sync::mpsc::channel(crate::event::QUEUE_MAX);
         let store = StoreClient::connect(&self.config.store_address)?;
-        let (node, shared) = (self.node.clone(), (self.planner.clone(), self.authorizer.clone()));
+        let node = self.node.clone();
+        let shared = (self.planner.clone(), self.authorizer.clone());
         let recovering =
             Leader::take_over(self.config.clone(), term, node, store, events.clone(), shared, leadership.clone());
         let leader = recovering.await?;
-        let (collector, pin_watch) = (leader.collector(), leader.pin_watch());
+        let collector = leader.collector();
+        let pin_watch = leader.pin_watch();
         let cleaning = leadership.clone();
         tokio::spawn(async move {
             tokio::select! {

@@ -146,7 +146,8 @@ impl Planner {
         if request.sql.len() > SCRIPT_BYTES_MAX {
             return Err(Error::invalid(format!("the script is longer than {SCRIPT_BYTES_MAX} bytes")));
         }
-        let (sql, overrides) = (request.sql.clone(), request.options.clone().into_iter().collect());
+        let sql = request.sql.clone();
+        let overrides = request.options.clone().into_iter().collect();
         let namespace = or_default(request.namespace.clone());
         let context = PlanContext {
             overrides,
@@ -242,7 +243,8 @@ pub(crate) async fn new_job(
         let planned = restore::planned(store, &restoring, held, &graph, sources).await?;
         planned.plan.check()?;
         for state in &planned.plan.dropped {
-            let (snapshot, uid) = (&planned.plan.snapshot.id, &state.uid);
+            let snapshot = &planned.plan.snapshot.id;
+            let uid = &state.uid;
             tracing::warn!(%snapshot, uid, rows = state.rows, "dropping state that matches no operator");
         }
         source_warnings.extend(planned.plan.sources.iter().flat_map(restore::discarded_position_warnings));

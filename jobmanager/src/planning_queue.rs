@@ -45,7 +45,8 @@ impl Share {
 
 impl PlanningQueue {
     pub(crate) fn new() -> Self {
-        let (turns, all) = (Arc::new(Semaphore::new(AT_ONCE)), Share::new(SCRIPTS_MAX, THREADS_MAX));
+        let turns = Arc::new(Semaphore::new(AT_ONCE));
+        let all = Share::new(SCRIPTS_MAX, THREADS_MAX);
         Self { turns, all, owners: Arc::default(), patience: PATIENCE }
     }
 
@@ -116,7 +117,9 @@ mod tests {
 
     /// Has a script planned until what is returned is dropped.
     async fn slow(turns: &PlanningQueue, owner: &'static str) -> mpsc::Sender<()> {
-        let ((begun, has_begun), (hold, held), turns) = (oneshot::channel(), mpsc::channel::<()>(), turns.clone());
+        let (begun, has_begun) = oneshot::channel();
+        let (hold, held) = mpsc::channel::<()>();
+        let turns = turns.clone();
         let plan = move || {
             begun.send(()).unwrap();
             Ok(held.recv())

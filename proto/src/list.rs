@@ -34,7 +34,8 @@ lists! {
 /// The parts of a list whose entries come as a reply each. There is one at least; one that is larger than parts should be has
 /// a single entry.
 pub fn parts<L: List>(entries: impl IntoIterator<Item = L>) -> Vec<L> {
-    let (mut parts, mut bytes) = (vec![L::default()], 0);
+    let mut parts = vec![L::default()];
+    let mut bytes = 0;
     for entry in entries {
         let more = entry.encoded_len();
         match parts.last_mut() {

@@ -134,7 +134,8 @@ pub fn counted(rows: &RecordBatch) -> Result<Rows> {
 /// `INTERNAL` if a column cannot be cast.
 pub fn cast_to(schema: &SchemaRef, rows: &RecordBatch) -> Result<RecordBatch> {
     if schema.fields().len() != rows.num_columns() {
-        let (wanted, found) = (schema.fields().len(), rows.num_columns());
+        let wanted = schema.fields().len();
+        let found = rows.num_columns();
         return Err(Error::internal(format!("{found} columns were computed for the table's {wanted}")));
     }
     let columns = rows.columns().iter().zip(schema.fields()).map(|(column, field)| cast(column, field.data_type()));
@@ -177,7 +178,8 @@ pub fn difference(found: &Rows, expected: &Rows) -> Option<String> {
         let rows = of.iter().filter(|(row, count)| in_.get(*row) != Some(count));
         rows.map(|(row, count)| format!("    {count} × {row}\n")).collect::<Vec<_>>()
     };
-    let (wrong, lacking) = (missing(found, expected), missing(expected, found));
+    let wrong = missing(found, expected);
+    let lacking = missing(expected, found);
     if wrong.is_empty() && lacking.is_empty() {
         return None;
     }
@@ -231,7 +233,8 @@ mod tests {
 
     #[test]
     fn a_difference_names_rows_of_either_side() {
-        let (one, other) = (Rows::from([("a".to_owned(), 1)]), Rows::from([("a".to_owned(), 2), ("b".to_owned(), 1)]));
+        let one = Rows::from([("a".to_owned(), 1)]);
+        let other = Rows::from([("a".to_owned(), 2), ("b".to_owned(), 1)]);
         assert_eq!(difference(&one, &one), None);
         let text = difference(&one, &other).unwrap();
         assert!(text.starts_with("1 rows instead of 3") && text.contains("1 × a") && text.contains("1 × b"), "{text}");

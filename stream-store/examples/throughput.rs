@@ -77,7 +77,9 @@ async fn append_embedded(store: &Store, name: &StreamName, args: &Args) -> Resul
     let rounds = (args.mib << 20) / block.payload().len() as u64 / u64::from(args.partitions);
     let begin = Instant::now();
     let writers = (0..args.partitions).map(|partition| {
-        let (store, name, block) = (store.clone(), name.clone(), block.clone());
+        let store = store.clone();
+        let name = name.clone();
+        let block = block.clone();
         tokio::spawn(async move {
             let mut answers = std::collections::VecDeque::new();
             for _ in 0..rounds {
@@ -119,7 +121,8 @@ async fn read_client(client: &StoreClient, name: &StreamName) -> Result<(u64, u6
     let info = client.describe_stream(name).await?;
     let options = ReaderOptions { until: Some(info.ends()), credit_bytes: 8 << 20, ..Default::default() };
     let mut reader = Reader::open(client, name, info.heads(), options);
-    let (mut bytes, mut records) = (0, 0);
+    let mut bytes = 0;
+    let mut records = 0;
     let begin = Instant::now();
     while let Some(block) = reader.next().await? {
         for record in block.records()? {

@@ -121,11 +121,9 @@ async fn bounded_reads_from_every_offset_leave_out_what_was_aborted_and_end() {
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
-    let (mut kept, mut gone, mut plain) = (
-        Writer::open(&client, "kept").await,
-        Writer::open(&client, "gone").await,
-        Writer::open(&client, "plain").await,
-    );
+    let mut kept = Writer::open(&client, "kept").await;
+    let mut gone = Writer::open(&client, "gone").await;
+    let mut plain = Writer::open(&client, "plain").await;
     let good = kept.begin("good").await;
     let bad = gone.begin("bad").await;
     gone.send(0, &["x0", "x1"]).await;
@@ -146,7 +144,8 @@ async fn bounded_reads_from_every_offset_leave_out_what_was_aborted_and_end() {
     };
     for from in 0..8 {
         for until in from..=8 {
-            let (start, end) = (cut(&[(0, from)]), cut(&[(0, until)]));
+            let start = cut(&[(0, from)]);
+            let end = cut(&[(0, until)]);
             let read = collect(&client, start.clone(), end.clone(), Isolation::Committed).await;
             assert_eq!(read, between(&committed, from, until), "{from}..{until}");
             let read = collect(&client, start, end, Isolation::Uncommitted).await;
@@ -361,7 +360,8 @@ async fn of_producers_of_one_name_that_are_started_at_once_one_goes_on() {
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
-    let (stream, feed) = (name(), ProducerId::new("feed").unwrap());
+    let stream = name();
+    let feed = ProducerId::new("feed").unwrap();
     let opened = join_all((0..16).map(|_| ResumableProducer::open(&client, &stream, feed.clone()))).await;
     let mut sent = Vec::new();
     for mut producer in opened.into_iter().flatten() {
@@ -381,7 +381,8 @@ async fn whoever_had_the_name_by_a_clock_that_was_ahead_is_replaced() {
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
-    let (stream, feed) = (name(), ProducerId::new("feed").unwrap());
+    let stream = name();
+    let feed = ProducerId::new("feed").unwrap();
     // One of the year 5138 that had nothing to append yet.
     client.fence_producers(&stream, &feed, Epoch(100_000_000_000_000_000)).await.unwrap();
     let mut producers = Vec::new();

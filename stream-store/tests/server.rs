@@ -52,7 +52,8 @@ async fn read_all(client: &StoreClient, from: StreamCut, until: StreamCut) -> Ve
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reader_waits_for_its_store_while_another_one_answers_in_its_place() {
-    let (dir, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
@@ -382,7 +383,8 @@ async fn commands_of_a_leader_are_refused_once_a_later_one_has_given_any() {
     let mut server = Server::start(dir.path()).await;
     let client = server.client();
     client.create_stream(&name(), &StreamOptions::new(1), false).await.unwrap();
-    let (ours, theirs) = (ClusterId::new("ours").unwrap(), ClusterId::new("theirs").unwrap());
+    let ours = ClusterId::new("ours").unwrap();
+    let theirs = ClusterId::new("theirs").unwrap();
     let holder = PinHolder::new("snapshot").unwrap();
     for _ in 0..2 {
         let client = server.client();

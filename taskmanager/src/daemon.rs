@@ -141,7 +141,8 @@ pub async fn run(
         servers.clone(),
     );
     let http = tokio::spawn(http);
-    let (plane, token) = (data_plane.clone(), servers.token().clone());
+    let plane = data_plane.clone();
+    let token = servers.token().clone();
     let exchanges = tokio::spawn(async move { plane.serve(listeners.exchange, token).await });
     let sending = data_plane.clone();
     let stopping = shutdown.child();
@@ -201,7 +202,8 @@ async fn supervise(
 ) -> Option<Error> {
     tokio::pin!(control);
     let mut failed = None;
-    let (mut exchanges_ended, mut http_ended) = (false, false);
+    let mut exchanges_ended = false;
+    let mut http_ended = false;
     loop {
         tokio::select! {
             () = &mut control => break,

@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn attempts_only_grow_and_jobs_do_not_touch_each_other() {
-        let (a, b) = (JobId::new("a").unwrap(), JobId::new("b").unwrap());
+        let a = JobId::new("a").unwrap();
+        let b = JobId::new("b").unwrap();
         let mut fences = Fences::default();
         fences.raise(&a, Attempt(2)).unwrap();
         fences.raise(&a, Attempt(2)).unwrap();

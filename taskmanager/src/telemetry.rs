@@ -80,7 +80,8 @@ impl Telemetry {
 
     /// Brings everything up to date.
     pub(crate) fn publish(&mut self, tasks: &Tasks) {
-        let (mut running, mut state_bytes) = (0_u32, 0);
+        let mut running = 0_u32;
+        let mut state_bytes = 0;
         let mut counted = HashMap::new();
         for (id, task) in tasks.subtasks() {
             let progress = task.metrics.progress(id.clone());

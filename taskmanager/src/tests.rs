@@ -171,7 +171,8 @@ fn trigger(attempt: u32, barrier: u64) -> ToTaskManager {
 }
 
 fn finish(attempt: u32) -> ToTaskManager {
-    let (job, attempt) = (JobId::new("job").unwrap(), Attempt(attempt));
+    let job = JobId::new("job").unwrap();
+    let attempt = Attempt(attempt);
     ToTaskManager::Finish(FinishAttempt { term: Term(1), job, attempt })
 }
 
@@ -185,7 +186,8 @@ use SubtaskState::{Cancelled, Drained, Failed, Finished, Running, Starting};
 
 #[tokio::test]
 async fn a_job_is_deployed_runs_acknowledges_and_finishes() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..100), 7, true);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -219,7 +221,8 @@ async fn a_job_is_deployed_runs_acknowledges_and_finishes() {
 
 #[tokio::test]
 async fn rows_and_barriers_cross_task_managers() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..5_000), 100, true);
     connectors.split("t", "s1", rows(5_000..10_000), 100, true);
     let nodes = [Node::start("a", &jobmanager, &connectors).await, Node::start("b", &jobmanager, &connectors).await];
@@ -271,7 +274,8 @@ async fn rows_and_barriers_cross_task_managers() {
 
 #[tokio::test]
 async fn subtasks_outlive_a_lost_session_and_are_registered_with_the_next() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, true);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -314,7 +318,8 @@ async fn subtasks_outlive_a_lost_session_and_are_registered_with_the_next() {
     drop(session);
     let session = jobmanager.registered().await;
     assert_eq!(running(&session), (cluster.clone(), vec![Finished]));
-    let (job, attempt) = (JobId::new("job").unwrap(), Attempt(1));
+    let job = JobId::new("job").unwrap();
+    let attempt = Attempt(1);
     session.command(ToTaskManager::Cancel(CancelAttempt { term: Term(1), job, attempt })).await;
     drop(session);
     let session = jobmanager.registered().await;
@@ -324,7 +329,8 @@ async fn subtasks_outlive_a_lost_session_and_are_registered_with_the_next() {
 
 #[tokio::test]
 async fn a_higher_attempt_replaces_and_lower_ones_and_lower_terms_are_refused() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -361,7 +367,8 @@ async fn a_higher_attempt_replaces_and_lower_ones_and_lower_terms_are_refused() 
 
 #[tokio::test]
 async fn a_cancelled_deployment_that_still_waits_for_an_older_attempt_says_that_it_has_ended() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -384,7 +391,8 @@ async fn a_cancelled_deployment_that_still_waits_for_an_older_attempt_says_that_
 
 #[tokio::test]
 async fn a_snapshot_of_an_attempt_that_does_not_run_here_is_declined_at_once() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -406,7 +414,8 @@ async fn a_snapshot_of_an_attempt_that_does_not_run_here_is_declined_at_once() {
 
 #[tokio::test]
 async fn failures_are_reported_with_their_error_and_outcomes_reach_subtasks() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let mut session = jobmanager.registered().await;
@@ -455,7 +464,8 @@ async fn failures_are_reported_with_their_error_and_outcomes_reach_subtasks() {
 
 #[tokio::test]
 async fn a_lost_peer_fails_the_subtasks_that_talk_to_it() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     connectors.split("t", "s1", rows(0..10), 1, false);
     let first = Node::start("a", &jobmanager, &connectors).await;
@@ -478,7 +488,8 @@ async fn a_lost_peer_fails_the_subtasks_that_talk_to_it() {
         [(failed, 0, 1, Failed(error))] if *failed == chain => error.clone(),
         states => panic!("{states:?}"),
     };
-    let (sink, source) = (failure(&sink, 1), failure(&source, 0));
+    let sink = failure(&sink, 1);
+    let source = failure(&source, 0);
     assert_eq!((sink.code, source.code), (Code::Unavailable, Code::Unavailable), "{sink} {source}");
     assert!(sink.message.contains("TaskManager b at 127.0.0.1:"), "{sink}");
     let states = sessions[1].states(2).await;
@@ -489,7 +500,8 @@ async fn a_lost_peer_fails_the_subtasks_that_talk_to_it() {
 
 #[tokio::test]
 async fn a_jobmanager_of_another_cluster_or_an_older_term_is_not_followed() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
     let first = jobmanager.registering().await;
     first.welcome("cluster", 7).await;

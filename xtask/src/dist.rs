@@ -122,7 +122,8 @@ impl Package {
             symlink("weir", bin.join(server))?;
         }
         self.pages(programs)?;
-        let (deploy, etc) = (root().join("deploy"), self.directory("etc/weir")?);
+        let deploy = root().join("deploy");
+        let etc = self.directory("etc/weir")?;
         for server in ["store", "jobmanager", "taskmanager"] {
             let name = format!("{server}.toml");
             fs::copy(deploy.join("package").join(&name), etc.join(&name))?;

@@ -145,7 +145,8 @@ pub(crate) fn soak(arguments: &[String]) -> Result<()> {
         Some((first, rest)) if first == "--debug" => (Profile::Dev, rest),
         _ => (Profile::Release, arguments),
     };
-    let (mut given, mut variables) = (None, vec![("WEIR_SOAK_MINUTES", SOAK_MINUTES.into())]);
+    let mut given = None;
+    let mut variables = vec![("WEIR_SOAK_MINUTES", SOAK_MINUTES.into())];
     for pair in rest.chunks(2) {
         let [flag, value] = pair else { bail!("{} needs a value", pair[0]) };
         // The test runs in the directory of its package.

@@ -51,7 +51,8 @@ async fn feed(topics: &Topics, sent: &AtomicU64) -> Result<()> {
         pace.tick().await;
         let first = sent.fetch_add(ROWS, Ordering::Relaxed);
         for id in first..first + ROWS {
-            let (partition, value) = (Some((id % PARTITIONS) as i32), format!("{{\"id\":{id}}}"));
+            let partition = Some((id % PARTITIONS) as i32);
+            let value = format!("{{\"id\":{id}}}");
             let value = Some(value.as_bytes());
             producer.send(&NewRecord { topic: "numbers", partition, value, ..NewRecord::default() }).await?;
         }
@@ -61,7 +62,8 @@ async fn feed(topics: &Topics, sent: &AtomicU64) -> Result<()> {
 /// In a fresh cluster, so that no restart waits longer because of those before; so long after a commit.
 async fn once(topics: &Topics, topic: &str, sent: &AtomicU64, after: Duration) -> Result<Duration> {
     let mut cluster = Cluster::start(3, 1);
-    let (connector, every) = (topics.connector(), CHECKPOINT_INTERVAL.as_millis());
+    let connector = topics.connector();
+    let every = CHECKPOINT_INTERVAL.as_millis();
     let script = format!(
         "SET 'execution.checkpointing.interval' = '{every} ms';
          CREATE TABLE numbers (id BIGINT)

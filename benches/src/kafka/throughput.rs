@@ -43,7 +43,8 @@ pub(crate) async fn measure(
         "| job | engine | CPU s (least, most) | records per CPU s | peak MiB |\n| --- | --- | ---: | ---: | ---: |"
     );
     for job in jobs {
-        let (mut own, mut theirs) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut theirs = Vec::new();
         if peer.is_some() {
             bids.run(*job, 0, peer).await?;
         }
@@ -57,7 +58,8 @@ pub(crate) async fn measure(
         {
             let all: Vec<f64> = costs.iter().map(|cost| cost.cpu_seconds).collect();
             let (least, most) = all.iter().fold((f64::MAX, 0.0_f64), |(a, b), cpu| (a.min(*cpu), b.max(*cpu)));
-            let (cpu, peak) = (median(all), median(costs.iter().map(|cost| cost.peak_mib).collect()));
+            let cpu = median(all);
+            let peak = median(costs.iter().map(|cost| cost.peak_mib).collect());
             let rate = bids.records as f64 / cpu;
             println!("| {job:?} | {engine} | {cpu:.2} ({least:.2}, {most:.2}) | {rate:.0} | {peak:.0} |");
         }
@@ -80,7 +82,8 @@ impl<'a> Bids<'a> {
             output: String::new(),
             side_input: String::new(),
         };
-        let (connector, name) = (topics.connector(), &bids.name);
+        let connector = topics.connector();
+        let name = &bids.name;
         let script = format!(
             "{TABLES} CREATE TABLE bids ({COLUMNS}) WITH ({connector}, 'topic' = '{name}', 'format' = 'json');
              INSERT INTO bids SELECT * FROM bid;"
@@ -94,7 +97,8 @@ impl<'a> Bids<'a> {
     async fn record_bytes(&self) -> Result<usize> {
         let mut reader = Reader::new(&self.topics.client);
         (0..self.partitions).for_each(|partition| reader.add(TopicPartition::new(self.name.as_str(), partition), 0));
-        let (mut bytes, mut records) = (0, 0);
+        let mut bytes = 0;
+        let mut records = 0;
         while (records as u64) < self.records.min(10_000) {
             let batch = reader.next().await?;
             bytes += batch.records().filter_map(|record| record.value).map(<[u8]>::len).sum::<usize>();
@@ -113,7 +117,8 @@ impl<'a> Bids<'a> {
 
     /// Runs a job in a fresh cluster, or in the other engine.
     async fn run(&self, job: Job, number: u32, peer: Option<&Peer>) -> Result<Cost> {
-        let (connector, name) = (self.topics.connector(), &self.name);
+        let connector = self.topics.connector();
+        let name = &self.name;
         let copy = format!("{name}-copy-{number}");
         let sink = match job {
             Job::Read => "'connector' = 'blackhole'".to_owned(),

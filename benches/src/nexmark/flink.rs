@@ -36,7 +36,8 @@ fn parse(text: &str) -> BTreeMap<String, Figures> {
     let cells = |line: &str| -> Vec<String> { line.split('|').map(|cell| cell.trim().to_owned()).collect() };
     let mut lines = text.lines().map(cells).skip_while(|cells| column(cells, "events per cpu-second").is_none());
     let header = lines.next().unwrap_or_default();
-    let (rate, peak) = (column(&header, "events per cpu-second"), column(&header, "memory"));
+    let rate = column(&header, "events per cpu-second");
+    let peak = column(&header, "memory");
     let number = |cells: &[String], at: Option<usize>| cells.get(at?)?.replace(',', "").parse::<f64>().ok();
     let rows = lines.take_while(|cells| cells.len() > 1).filter_map(|cells| {
         let query = cells.get(1)?.split(' ').next()?.to_owned();

@@ -85,12 +85,14 @@ async fn measure(args: Args) -> Result<()> {
     let flink = args.flink.as_deref().map(flink::read).transpose()?.unwrap_or_default();
     let suite = || weir_sql_tests::nexmark::QUERIES.iter().map(|query| query.name.to_owned()).collect();
     let queries: Vec<String> = if args.queries.is_empty() { suite() } else { args.queries.clone() };
-    let (own, peer) = (binary_path(""), args.peer.peer());
+    let own = binary_path("");
+    let peer = args.peer.peer();
     let mut all = Vec::new();
     let mut ratios = Vec::new();
     println!("{}", table::header(!flink.is_empty() || peer.is_some()));
     'queries: for query in &queries {
-        let (mut runs, mut theirs) = (Vec::new(), Vec::new());
+        let mut runs = Vec::new();
+        let mut theirs = Vec::new();
         let mut before: Vec<Measured> = earlier.iter().filter(|run| run.query == *query).cloned().collect();
         for number in 0..=args.runs {
             let against = args.against.as_ref().or(args.tls.then_some(&own));

@@ -95,7 +95,8 @@ pub(crate) async fn run(query: &str, setting: &Setting, binaries: &Path, tls: bo
         (1..=setting.task_managers).map(|number| cluster.pid(&format!("tm-{number}"))).collect();
     let jobmanager = cluster.pid("jobmanager");
     let cpu = |pids: &[u32]| pids.iter().map(|pid| cpu_seconds(*pid)).sum::<Result<f64>>();
-    let (cpu_before, jobmanager_before) = (cpu(&task_managers)?, cpu(&[jobmanager])?);
+    let cpu_before = cpu(&task_managers)?;
+    let jobmanager_before = cpu(&[jobmanager])?;
     let submitted = Instant::now();
     let ran = cluster.weir(&["--json", "run", "-d", &path]);
     if ran.code != 0 {

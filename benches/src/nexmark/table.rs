@@ -35,8 +35,8 @@ pub(crate) fn row(runs: &[Measured], earlier: &[Measured], flink: Option<&Figure
     let Some(first) = runs.first() else { return String::new() };
     let peak: fn(&Measured) -> f64 = |run| run.task_manager_peak_mib.iter().sum();
     let of_flinks = flink.map(|flink| {
-        let (rate, memory) =
-            (events_per_cpu_second(runs) / flink.events_per_cpu_second, of(runs, peak) / flink.peak_mib);
+        let rate = events_per_cpu_second(runs) / flink.events_per_cpu_second;
+        let memory = of(runs, peak) / flink.peak_mib;
         format!(" {rate:.1}× | {memory:.3}× |")
     });
     format!(

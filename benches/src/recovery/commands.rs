@@ -59,10 +59,12 @@ async fn fill(cluster: &Cluster, count: u64) -> Result<Vec<f64>> {
     let next = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS.min(count) {
-        let (next, mut api) = (next.clone(), Api::new(&cluster.jobmanagers()));
+        let next = next.clone();
+        let mut api = Api::new(&cluster.jobmanagers());
         clients.spawn(async move {
             // Each changes a level of its own: the leader takes one change of a level at a time.
-            let (level, mut latencies) = (format!("namespace:n{client}"), Vec::new());
+            let level = format!("namespace:n{client}");
+            let mut latencies = Vec::new();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= count {

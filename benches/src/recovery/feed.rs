@@ -62,7 +62,8 @@ pub(crate) fn now_ms() -> Result<u64> {
 /// Puts one row of each key into the window that never ends; their number is −1.
 pub(crate) async fn preload(store: &StoreClient, stream: &StreamName, keys: u64) -> Result<()> {
     let mut producer = Producer::open(store, stream, ProducerOptions::default()).await?;
-    let (now, mut row) = (now_ms()?, Row::default());
+    let now = now_ms()?;
+    let mut row = Row::default();
     for key in 0..keys {
         row.send(&mut producer, -1, key, key, FAR_MS, now).await?;
     }
@@ -73,7 +74,8 @@ pub(crate) async fn preload(store: &StoreClient, stream: &StreamName, keys: u64)
 async fn flow(mut producer: Producer, keys: u64, rate: u64, sent: Arc<AtomicU64>) -> Result<()> {
     let started = Instant::now();
     let mut steps = tokio::time::interval(STEP);
-    let (mut number, mut row) = (0_u64, Row::default());
+    let mut number = 0_u64;
+    let mut row = Row::default();
     loop {
         steps.tick().await;
         let due = (started.elapsed().as_secs_f64() * rate as f64) as u64;

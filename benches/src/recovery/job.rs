@@ -59,7 +59,9 @@ impl Job {
     pub(crate) async fn start(cluster: &Cluster, load: Load) -> Result<Self> {
         let store = StoreClient::connect(&cluster.address("store"))?;
         let name = |stream: &str| StreamName::new("bench", stream);
-        let (events, totals, echo) = (name("events")?, name("totals")?, name("echo")?);
+        let events = name("events")?;
+        let totals = name("totals")?;
+        let echo = name("echo")?;
         for stream in [&events, &totals, &echo] {
             store.create_stream(stream, &StreamOptions::new(PARTITIONS), false).await?;
         }
@@ -101,7 +103,8 @@ impl Job {
             let state = state(&detail);
             if now > deadline || state == pb::JobState::Failed {
                 let summary = detail.summary.unwrap_or_default();
-                let (waits_for, failure) = (detail.waiting_for, summary.failure);
+                let waits_for = detail.waiting_for;
+                let failure = summary.failure;
                 bail!("the job does not get to: {what}. It is {state:?}, waits for {waits_for:?}, {failure:?}");
             }
             tokio::time::sleep(LOOK_INTERVAL).await;

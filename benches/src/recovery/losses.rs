@@ -30,7 +30,8 @@ struct Before {
 impl Before {
     /// To be called right before the kill.
     async fn now(job: &mut Job) -> Result<Self> {
-        let (detail, doubled) = (job.detail().await?, job.output.doubled());
+        let detail = job.detail().await?;
+        let doubled = job.output.doubled();
         Ok(Self { detail, doubled, killed: Instant::now(), killed_ms: now_ms()? })
     }
 
@@ -48,10 +49,13 @@ impl Before {
 
     /// Compares throughput after the kill with that before.
     fn throughput(&self, job: &Job, run: &mut Run) {
-        let (second, killed) = (Duration::from_secs(1), self.killed);
-        let (earlier, later) = (job.output.dip(killed - second, killed), job.output.dip(killed, killed + second));
+        let second = Duration::from_secs(1);
+        let killed = self.killed;
+        let earlier = job.output.dip(killed - second, killed);
+        let later = job.output.dip(killed, killed + second);
         run.add("output of the second after, of the second before", "%", 100.0 * later.rows / earlier.rows);
-        let (usual, dip) = (job.output.dip(killed - BEFORE, killed), job.output.dip(killed, killed + AFTER));
+        let usual = job.output.dip(killed - BEFORE, killed);
+        let dip = job.output.dip(killed, killed + AFTER);
         run.add("lowest 50 ms before, of the median", "%", 100.0 * usual.least_rows / usual.median_rows);
         run.add("lowest 50 ms after, of the median before", "%", 100.0 * dip.least_rows / usual.median_rows);
         run.add("longest time without output before", "ms", usual.pause.as_secs_f64() * 1000.0);

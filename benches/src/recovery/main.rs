@@ -79,7 +79,8 @@ fn main() -> ExitCode {
 
 async fn measure(args: Args) -> Result<()> {
     let scenarios = if args.scenario.is_empty() { Scenario::value_variants() } else { &args.scenario };
-    let (mut all, mut failed) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut failed = Vec::new();
     println!("{}", report::header());
     for scenario in scenarios {
         let name = scenario.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
@@ -107,7 +108,8 @@ async fn measure(args: Args) -> Result<()> {
 
 async fn run(scenario: Scenario, name: &str, args: &Args) -> Result<Vec<Run>> {
     let checkpoint_interval = Duration::from_millis(args.checkpoint_interval_ms);
-    let (runs, load) = (args.runs, Load { keys: args.keys, rate: args.rate, checkpoint_interval });
+    let runs = args.runs;
+    let load = Load { keys: args.keys, rate: args.rate, checkpoint_interval };
     match scenario {
         Scenario::TaskManagerStandby => losses::task_manager(name, true, runs, load).await,
         Scenario::TaskManager => losses::task_manager(name, false, runs, load).await,

@@ -42,7 +42,8 @@ pub(crate) fn rows(runs: &[Run]) -> String {
         let values: Vec<f64> = runs.iter().filter_map(of_run).collect();
         let least = values.iter().copied().fold(f64::INFINITY, f64::min);
         let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        let (scenario, count) = (&first.scenario, values.len());
+        let scenario = &first.scenario;
+        let count = values.len();
         let median = shown(median(values));
         format!("| {scenario} | {name} | {median} {unit} | {} | {} | {count} |\n", shown(least), shown(most))
     });

@@ -84,7 +84,8 @@ impl Output {
         {
             let heads = store.describe_stream(stream).await?.heads();
             let reader = Reader::open(store, stream, heads, ReaderOptions::default());
-            let (log, progress) = (log.clone(), progress.clone());
+            let log = log.clone();
+            let progress = progress.clone();
             readers.spawn(async move {
                 if let Err(error) = read(reader, &log, &progress, take).await {
                     log.lock().failure = Some(format!("{error:#}"));
@@ -141,7 +142,8 @@ impl Output {
         let log = self.log.lock();
         let slices = (to - from).as_micros() / SLICE.as_micros();
         let mut rows = vec![0.0; slices as usize];
-        let (mut last, mut pause) = (from, Duration::ZERO);
+        let mut last = from;
+        let mut pause = Duration::ZERO;
         for (at, count) in log.echoed.iter().filter(|(at, _)| *at >= from && *at < to) {
             let slice = (*at - from).as_micros() / SLICE.as_micros();
             if let Some(rows) = rows.get_mut(slice as usize) {
@@ -175,7 +177,8 @@ fn on_echo(log: &mut Log, progress: &mut Progress, block: &ReadBlock) -> Result<
     log.echoed.push((Instant::now(), block.record_count()));
     for record in block.records()? {
         let Echo { seq } = serde_json::from_slice(record.value).context("a row passed on is no such row")?;
-        let (word, bit) = (usize::try_from(seq / 64)?, 1 << (seq % 64));
+        let word = usize::try_from(seq / 64)?;
+        let bit = 1 << (seq % 64);
         if log.seen.len() <= word {
             log.seen.resize(word + 1, 0);
         }
@@ -190,7 +193,8 @@ fn on_echo(log: &mut Log, progress: &mut Progress, block: &ReadBlock) -> Result<
 }
 
 fn on_totals(log: &mut Log, progress: &mut Progress, block: &ReadBlock) -> Result<()> {
-    let (at, now) = (Instant::now(), i64::try_from(now_ms()?)?);
+    let at = Instant::now();
+    let now = i64::try_from(now_ms()?)?;
     for record in block.records()? {
         let Total { window_end } = serde_json::from_slice(record.value).context("a result is no such row")?;
         let end_ms = millis(&window_end);

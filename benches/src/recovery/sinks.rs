@@ -71,7 +71,8 @@ async fn rows_per_second(cluster: &Cluster, format: &str, guarantee: &str, rows:
 
 /// Waits until so many rows are in the stream, committed or not; how many there are then, and when that was seen.
 async fn appended(store: &StoreClient, stream: &StreamName, rows: u64) -> Result<(u64, Instant)> {
-    let (mut before, mut deadline) = (0, Instant::now() + PATIENCE);
+    let mut before = 0;
+    let mut deadline = Instant::now() + PATIENCE;
     loop {
         let there: u64 = match store.describe_stream(stream).await {
             Ok(info) => info.ends().0.values().map(|end| end.0).sum(),

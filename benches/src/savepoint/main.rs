@@ -147,11 +147,15 @@ async fn main() -> Result<()> {
 
 /// Savepoints of a job that has hardly anything to do, each beside what the disk takes of as many bytes right after it.
 fn in_peace(cluster: &Cluster, job: &str, savepoints: u32) -> Result<()> {
-    let (mut seconds, mut rates, mut disks, mut shares) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut seconds = Vec::new();
+    let mut rates = Vec::new();
+    let mut disks = Vec::new();
+    let mut shares = Vec::new();
     for _ in 0..savepoints {
         let snapshot = cluster.weir_json(&["savepoint", job]);
         let number = |name: &str| snapshot[name].as_f64().with_context(|| format!("{name} of {snapshot}"));
-        let (took, bytes) = ((number("ended_at_ms")? - number("started_at_ms")?) / 1e3, number("bytes")?);
+        let took = (number("ended_at_ms")? - number("started_at_ms")?) / 1e3;
+        let bytes = number("bytes")?;
         let disk = write_rate(Path::new(&cluster.path("savepoints")), bytes as u64)?;
         seconds.push(took);
         rates.push(bytes / took / 1e6);
@@ -197,7 +201,8 @@ async fn savepoint(cluster: &Cluster, job: &str, samples: &Samples) -> Result<(T
     let shown = cluster.weir_json(&["snapshots", "show", snapshot["id"].as_str().context("an id")?]);
     let timings = shown["timings"].as_array().context("timings")?;
     let sync_ms = timings.iter().filter_map(|timing| Value::as_f64(&timing["sync_us"])).fold(0.0, f64::max) / 1e3;
-    let (started, ended) = (number("started_at_ms")?, number("ended_at_ms")?);
+    let started = number("started_at_ms")?;
+    let ended = number("ended_at_ms")?;
     let watched = WATCHED.as_secs_f64() * 1e3;
     ensure!(ended > started && ended < now_ms(), "the savepoint's times are wrong: {snapshot}");
     let taken = Taken {
@@ -217,7 +222,8 @@ fn together(all: &[Taken]) -> String {
     let seconds: f64 = all.iter().map(|taken| taken.seconds).sum();
     let during: f64 = all.iter().map(|taken| taken.seconds * taken.during).sum();
     let without: f64 = all.iter().map(|taken| taken.seconds * (taken.before + taken.after) / 2.0).sum();
-    let (count, share) = (all.len(), during / without);
+    let count = all.len();
+    let share = during / without;
     format!(
         "{count} savepoints of {seconds:.1} s together: the job took in {share:.2} of the rows that it takes in without"
     )

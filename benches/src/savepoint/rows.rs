@@ -32,8 +32,10 @@ pub(crate) struct Samples {
 impl Samples {
     /// Asks these TaskManagers.
     pub(crate) fn watch(addresses: Vec<String>) -> Self {
-        let (taken, stop) = (Arc::new(Mutex::new(Ok(Vec::new()))), Arc::new(AtomicBool::new(false)));
-        let (into, stopped) = (Arc::clone(&taken), Arc::clone(&stop));
+        let taken = Arc::new(Mutex::new(Ok(Vec::new())));
+        let stop = Arc::new(AtomicBool::new(false));
+        let into = Arc::clone(&taken);
+        let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let sample = sample(&addresses);
@@ -81,7 +83,8 @@ impl Drop for Samples {
 /// Rows at a moment, between two samples in proportion.
 fn rows_at(samples: &[Sample], at_ms: f64) -> Result<f64> {
     let next = samples.partition_point(|sample| sample.at_ms < at_ms);
-    let (before, after) = (next.checked_sub(1).and_then(|before| samples.get(before)), samples.get(next));
+    let before = next.checked_sub(1).and_then(|before| samples.get(before));
+    let after = samples.get(next);
     let (before, after) = before.zip(after).context("there are no samples around that moment")?;
     let share = (at_ms - before.at_ms) / (after.at_ms - before.at_ms);
     Ok(before.rows_in as f64 + share * (after.rows_in as f64 - before.rows_in as f64))
@@ -89,7 +92,8 @@ fn rows_at(samples: &[Sample], at_ms: f64) -> Result<f64> {
 
 fn sample(addresses: &[String]) -> Result<Sample> {
     let asked = now_ms();
-    let (mut rows_in, mut state_bytes) = (0, 0);
+    let mut rows_in = 0;
+    let mut state_bytes = 0;
     for address in addresses {
         for subtask in subtasks(address)?.iter().filter(|subtask| subtask.state_bytes > 0) {
             rows_in += subtask.rows_in;

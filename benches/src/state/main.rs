@@ -80,7 +80,8 @@ impl Args {
     /// A cluster of one TaskManager with two slots.
     fn cluster(&self) -> Result<Cluster> {
         let mut cluster = Cluster::start(0, 0);
-        let (memory, directory) = (format!("state.memory={}", self.memory), cluster.path("spill"));
+        let memory = format!("state.memory={}", self.memory);
+        let directory = cluster.path("spill");
         let settings = ["memory_budget=16GiB", &memory, &format!("state.directory={directory}")];
         cluster.add_task_manager_with(TASK_MANAGER, 2, &settings);
         self.confine(&cluster)?;

@@ -32,7 +32,8 @@ pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
     let is_drained = |subtask: &Subtask| subtask.state == "DRAINED";
     until(|| Ok(subtasks(&cluster.http_address(TASK_MANAGER))?.iter().any(is_drained))).await?;
     let (whole_seconds, whole_bytes) = checkpoint(&cluster, &job)?;
-    let (mut seconds, mut bytes) = (Vec::new(), Vec::new());
+    let mut seconds = Vec::new();
+    let mut bytes = Vec::new();
     for _ in 0..CHECKPOINTS {
         let before = taken(&cluster)?;
         checkpoint(&cluster, &job)?;
@@ -45,14 +46,16 @@ pub(crate) async fn run(args: &Args, keys: u64) -> Result<()> {
     println!("one of 1 % changed keys {:.3} s, {:.2} MB", median(seconds), median(bytes) / 1e6);
     println!("| what | until the first output, s | until a checkpoint has completed, s |\n| --- | ---: | ---: |");
 
-    let (before, started) = (ids(&cluster)?, Instant::now());
+    let before = ids(&cluster)?;
+    let started = Instant::now();
     cluster.kill(TASK_MANAGER);
     println!("| the killed process has ended | {:.2} | |", started.elapsed().as_secs_f64());
     cluster.restart(TASK_MANAGER);
     args.confine(&cluster)?;
     report("kill -9", &cluster, &job, &before, started).await?;
 
-    let (before, started) = (ids(&cluster)?, Instant::now());
+    let before = ids(&cluster)?;
+    let started = Instant::now();
     ensure!(cluster.weir(&["rescale", "-d", "-p", "2", &job]).code == 0, "the job could not be rescaled");
     report("rescale, its checkpoint included", &cluster, &job, &before, started).await?;
 

@@ -24,7 +24,9 @@ async fn run(args: &Args, script: &str, phases: &[(&str, u64)]) -> Result<()> {
     let mut began = (Instant::now(), cpu_seconds(pid)?, 0);
     let job = args.submit(&cluster, script, &["-p", "2"])?;
     let mut ended = std::pin::pin!(ended(&cluster, &job));
-    let (mut end, mut disk, mut misses) = (0, 0, 0);
+    let mut end = 0;
+    let mut disk = 0;
+    let mut misses = 0;
     for (place, (name, rows)) in phases.iter().enumerate() {
         let is_last = place + 1 == phases.len();
         end += rows;
@@ -43,8 +45,10 @@ async fn run(args: &Args, script: &str, phases: &[(&str, u64)]) -> Result<()> {
             }
         };
         let now = (Instant::now(), cpu_seconds(pid)?, taken);
-        let (seconds, rate) = ((now.0 - began.0).as_secs_f64(), (now.2 - began.2) as f64 / (now.1 - began.1));
-        let (peak, disk) = (memory_mib(pid, "VmHWM")?, disk / 1_000_000);
+        let seconds = (now.0 - began.0).as_secs_f64();
+        let rate = (now.2 - began.2) as f64 / (now.1 - began.1);
+        let peak = memory_mib(pid, "VmHWM")?;
+        let disk = disk / 1_000_000;
         println!("| {name} | {rows} | {seconds:.1} | {rate:.0} | {peak:.0} | {disk} | {misses} |");
         began = now;
     }

@@ -107,7 +107,8 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
     match command {
         TokenCommand::Create { user, roles, expires_in, note } => {
             let secret = tokens::draw()?;
-            let (hash, lifetime_ms) = (tokens::hash(&secret).into(), connect::timeout_ms(expires_in));
+            let hash = tokens::hash(&secret).into();
+            let lifetime_ms = connect::timeout_ms(expires_in);
             let request = pb::CreateTokenRequest { hash, user, roles, lifetime_ms, note: note.unwrap_or_default() };
             let create = |mut jobmanager: JobManager, request| async move { jobmanager.create_token(request).await };
             let token = warned(connect::ask(global, request, create).await?);
@@ -127,8 +128,8 @@ pub(crate) async fn token(global: &Global, command: TokenCommand) -> Result<()> 
                 return output::print_json(&tokens.iter().map(token_json).collect());
             }
             let row = |token: pb::Token| {
-                let (state, expires) =
-                    (state(&token).to_owned(), token.expires_at_ms.map_or("never".to_owned(), time::moment));
+                let state = state(&token).to_owned();
+                let expires = token.expires_at_ms.map_or("never".to_owned(), time::moment);
                 vec![
                     token.id,
                     token.user,

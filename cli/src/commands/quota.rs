@@ -51,7 +51,8 @@ async fn set(global: &Global, args: SetArgs) -> Result<()> {
     text += &limits_table(std::slice::from_ref(&quota), true);
     for excess in &reply.exceeded {
         let dimension = named(&excess.dimension);
-        let (used, limit) = (amount(dimension, Some(excess.used)), amount(dimension, Some(excess.limit)));
+        let used = amount(dimension, Some(excess.used));
+        let limit = amount(dimension, Some(excess.limit));
         let already = if args.dry_run { "would already exceed" } else { "already exceeds" };
         text += &format!("{} {already} its limit of {}: {used} of {limit}\n", excess.level, excess.dimension);
     }
@@ -108,7 +109,8 @@ fn limits_table(quotas: &[pb::Quota], all: bool) -> String {
     for quota in quotas {
         let (limits, set) = (limits(quota.limits), limits(quota.set));
         for dimension in QuotaDimension::ALL {
-            let (used, limit) = (used(quota, dimension), limits.get(dimension));
+            let used = used(quota, dimension);
+            let limit = limits.get(dimension);
             if !all && limit.is_none() && used.is_none_or(|used| used == 0) {
                 continue;
             }

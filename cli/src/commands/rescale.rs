@@ -44,6 +44,7 @@ pub(crate) async fn rescale(
     if global.json {
         return output::print_json(&weir_proto::shapes::job(summary));
     }
-    let (parallelism, attempt) = (summary.parallelism, summary.attempt);
+    let parallelism = summary.parallelism;
+    let attempt = summary.attempt;
     output::print(&format!("Job {job_id} runs at parallelism {parallelism}, attempt {attempt}\n"))
 }

@@ -181,7 +181,8 @@ async fn follow_while_led(
     let mut progress = Progress::new();
     let mut shown = None;
     let mut warned = Vec::new();
-    let (mut restarted, mut waiting) = (String::new(), String::new());
+    let mut restarted = String::new();
+    let mut waiting = String::new();
     loop {
         let detail = match updates.message().await {
             Ok(Some(detail)) => detail,

@@ -245,7 +245,8 @@ fn with_windows(spec: &WindowAggregateSpec, rows: &RecordBatch) -> Result<Record
         cast(time, &DataType::Timestamp(TimeUnit::Millisecond, None)).and_then(|time| cast(&time, &DataType::Int64));
     let time = time.map_err(internal)?;
     let time: &Int64Array = time.as_primitive();
-    let (mut rows_taken, mut starts) = (Vec::new(), Vec::new());
+    let mut rows_taken = Vec::new();
+    let mut starts = Vec::new();
     for (row, time) in time.iter().enumerate() {
         let time = time.ok_or_else(|| Error::new(Code::MalformedRecord, "a row has no event time"))?;
         let row = u32::try_from(row).map_err(|_| unsupported("more than 4 billion rows"))?;

@@ -170,7 +170,8 @@ impl Completer for SqlCompleter<'_> {
 
     fn on_event<W: Write>(&mut self, event: Event<W>) {
         if matches!(event.kind, EventKind::BeforeComplete) {
-            let (buffer, cursor) = (event.editor.current_buffer(), event.editor.cursor());
+            let buffer = event.editor.current_buffer();
+            let cursor = event.editor.cursor();
             self.typed = buffer.range(0, cursor.min(buffer.num_chars()));
         }
     }

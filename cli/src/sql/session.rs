@@ -299,7 +299,8 @@ fn placed(mut error: Error, statement: &Statement<'_>) -> Error {
         *column += characters;
     }
     *line += lines;
-    let (at, own) = ((*line, *column), *column - if *line == lines + 1 { characters } else { 0 });
+    let at = (*line, *column);
+    let own = *column - if *line == lines + 1 { characters } else { 0 };
     if let Some(message) = error.message.strip_prefix(&said) {
         error.message = format!("line {}, column {}: {message}", at.0, at.1);
     }
@@ -313,7 +314,8 @@ fn placed(mut error: Error, statement: &Statement<'_>) -> Error {
 fn excerpt(text: &str, line: u32, column: u32) -> Option<String> {
     let line: Vec<char> = text.lines().nth(line.checked_sub(1)? as usize)?.chars().map(blank).collect();
     let place = (column.checked_sub(1)? as usize).min(line.len());
-    let (from, to) = (place.saturating_sub(EXCERPT / 2), (place + EXCERPT / 2).min(line.len()));
+    let from = place.saturating_sub(EXCERPT / 2);
+    let to = (place + EXCERPT / 2).min(line.len());
     let shown: String = line[from..to].iter().collect();
     Some(format!("{shown}\n{}^", " ".repeat(place - from)))
 }

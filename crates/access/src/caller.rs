@@ -214,7 +214,9 @@ impl CallContext {
         if self.allows(stream) {
             return Ok(());
         }
-        let (name, role, namespace) = (self.call.name, self.call.role(), stream.scope());
+        let name = self.call.name;
+        let role = self.call.role();
+        let namespace = stream.scope();
         Err(self.caller.denied(format!("{name} of stream {stream} requires the role {role} in namespace {namespace}")))
     }
 

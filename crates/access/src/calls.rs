@@ -190,7 +190,9 @@ mod tests {
         let code = file.lines().map(|line| line.split("//").next().unwrap());
         let words: Vec<&str> =
             code.flat_map(|line| line.split([' ', '(', ';', '{'])).filter(|word| !word.is_empty()).collect();
-        let (mut package, mut service, mut calls) = ("", "", Vec::new());
+        let mut package = "";
+        let mut service = "";
+        let mut calls = Vec::new();
         for pair in words.windows(2) {
             match *pair {
                 ["package", name] => package = name,
@@ -226,7 +228,8 @@ mod tests {
                 Who::JobManagers => "a JobManager",
                 Who::TaskManagers => "a TaskManager",
             };
-            let (row, name) = (format!("| {who} |"), format!("`{}`", call.name));
+            let row = format!("| {who} |");
+            let name = format!("`{}`", call.name);
             assert!(page.lines().any(|line| line.starts_with(&row) && line.contains(&name)), "{row} lacks {name}");
         }
     }

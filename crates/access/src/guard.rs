@@ -119,7 +119,8 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (authenticator, other) = (self.authenticator.clone(), self.inner.clone());
+        let authenticator = self.authenticator.clone();
+        let other = self.inner.clone();
         // The one that was polled is the one that is ready.
         let mut inner = std::mem::replace(&mut self.inner, other);
         Box::pin(async move {
@@ -175,7 +176,8 @@ impl<D: Authenticator> http_body::Body for WhileGood<D> {
         while this.due.as_mut().poll(context).is_ready() {
             if let Err(error) = this.authenticator.identify(&this.token) {
                 this.body = None;
-                let (status, mut trailers) = (to_status(&error), HeaderMap::new());
+                let status = to_status(&error);
+                let mut trailers = HeaderMap::new();
                 let end = if this.is_reply { status.add_header(&mut trailers) } else { Err(status) };
                 return Poll::Ready(Some(end.map(|()| Frame::trailers(trailers))));
             }

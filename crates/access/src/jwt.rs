@@ -172,7 +172,8 @@ impl Key {
             return None;
         }
         let rsa = |parameters| {
-            let (n, e) = (bytes(&self.n)?, bytes(&self.e)?);
+            let n = bytes(&self.n)?;
+            let e = bytes(&self.e)?;
             // Some write the modulus as a signed number.
             let key = RsaPublicKeyComponents { n: n.strip_prefix(&[0]).unwrap_or(&n), e: e.as_slice() };
             key.verify(parameters, message, signature).ok()

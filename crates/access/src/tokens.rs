@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn a_jobs_token_depends_on_job_and_key_and_nothing_else() {
-        let (key, other) = (draw().unwrap(), draw().unwrap());
+        let key = draw().unwrap();
+        let other = draw().unwrap();
         let token = |key, job| of_job(key, &JobId::new(job).unwrap());
         assert_eq!(token(&key, "a"), token(&key, "a"));
         assert!(token(&key, "a") != token(&key, "b") && token(&key, "a") != token(&other, "a"));

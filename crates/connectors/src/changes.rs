@@ -157,10 +157,12 @@ fn envelope(rows: RecordBatch, ops: Option<&[u8]>, name: &str, kinds: [&str; 2])
     let live = live(&rows, ops);
     let op = words(&live, kinds);
     let version = |valid: BooleanBuffer| {
-        let (fields, columns) = (rows.schema_ref().fields().clone(), rows.columns().to_vec());
+        let fields = rows.schema_ref().fields().clone();
+        let columns = rows.columns().to_vec();
         StructArray::try_new(fields, columns, Some(NullBuffer::new(valid))).map_err(failed)
     };
-    let (before, after) = (version(!&live)?, version(live)?);
+    let before = version(!&live)?;
+    let after = version(live)?;
     let row = |name, version: &StructArray| Field::new(name, version.data_type().clone(), true);
     let fields = vec![row("before", &before), row("after", &after), Field::new(name, DataType::Utf8, false)];
     let columns: Vec<ArrayRef> = vec![Arc::new(before), Arc::new(after), Arc::new(op)];
@@ -240,7 +242,8 @@ mod tests {
 
     #[test]
     fn a_table_of_rows_refuses_changes() {
-        let (inserts, changes) = (batch(None), batch(Some(vec![0, 0, 0, 3])));
+        let inserts = batch(None);
+        let changes = batch(Some(vec![0, 0, 0, 3]));
         assert_eq!(ChangeEncoding::Rows.rows("t", &inserts, inserts.rows.clone()).unwrap(), inserts.rows);
         let error = ChangeEncoding::Rows.rows("t", &changes, changes.rows.clone()).unwrap_err();
         assert_eq!(error.to_string(), "UNSUPPORTED: table 't' accepts only inserts, not updates or deletes");

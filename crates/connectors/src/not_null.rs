@@ -50,7 +50,8 @@ impl DropNullRows {
             context.schema =
                 Arc::new(Schema::new(context.schema.fields().iter().enumerate().map(field).collect::<Vec<_>>()));
         }
-        let (table, schema) = (context.spec.table.clone(), Arc::clone(&context.schema));
+        let table = context.spec.table.clone();
+        let schema = Arc::clone(&context.schema);
         Ok(Box::new(Self { table, columns, upserted_by, schema, dropped: 0, sink: build(context)? }))
     }
 
@@ -61,7 +62,9 @@ impl DropNullRows {
         if self.columns.iter().all(|column| batch.rows.column(*column).null_count() == 0) {
             return Ok(Some(Batch { rows: with(batch.rows.clone()).map_err(failed)?, ops: batch.ops.clone() }));
         }
-        let (mut kept, mut ops, mut dropped) = (Vec::with_capacity(batch.len()), Vec::new(), 0);
+        let mut kept = Vec::with_capacity(batch.len());
+        let mut ops = Vec::new();
+        let mut dropped = 0;
         for row in 0..batch.len() {
             let op = batch.ops.as_ref().map_or(RowOp::Insert as u8, |ops| ops[row]);
             let adds = op == RowOp::Insert as u8 || op == RowOp::UpdateAfter as u8;
@@ -165,7 +168,8 @@ mod tests {
         let rows = RecordBatch::try_new(nullable(true), columns).unwrap();
         let ops = changes.iter().map(|(op, ..)| *op as u8).collect();
         let schema = nullable(upserted_by.is_some());
-        let (table, sink) = ("t".to_owned(), Box::new(Nowhere));
+        let table = "t".to_owned();
+        let sink = Box::new(Nowhere);
         let mut complete = DropNullRows { table, columns: vec![1], upserted_by, schema, dropped: 0, sink };
         let Some(batch) = complete.complete(&Batch { rows, ops: Some(ops) }).unwrap() else { return Vec::new() };
         let ids = batch.rows.column(0).as_any().downcast_ref::<Int64Array>().unwrap();

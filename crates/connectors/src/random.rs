@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn draws_are_uniform_and_fields_are_independent() {
-        let (one, other) = (Draws::new(7, 1), Draws::new(7, 2));
+        let one = Draws::new(7, 1);
+        let other = Draws::new(7, 2);
         let mut cells = [[0_u32; 8]; 8];
         for event in 0..64_000 {
             cells[one.at(event).upper(8) as usize][other.at(event).lower(8) as usize] += 1;

@@ -108,7 +108,8 @@ impl Pace {
     fn portion(&self, elapsed: Duration, index: usize, position: u64) -> Result<u64, Duration> {
         let done = position - self.positions[index];
         // One of so many splits has as many rows in so many seconds as all of them have in one.
-        let (rows, within_ns) = (u128::from(self.rate), u128::from(self.count) * 1_000_000_000);
+        let rows = u128::from(self.rate);
+        let within_ns = u128::from(self.count) * 1_000_000_000;
         let emitted = u64::try_from(elapsed.as_nanos().saturating_mul(rows) / within_ns).unwrap_or(u64::MAX);
         if emitted > done {
             return Ok(self.positions[index].saturating_add(emitted));
@@ -127,7 +128,9 @@ mod tests {
     fn rows_are_emitted_in_portions_as_soon_as_they_are_due() {
         let pace = Pace { rate: 2000, count: 2, started: None, positions: vec![0, 0] };
         let ms = Duration::from_millis;
-        let (mut portions, mut now, mut position) = (Vec::new(), Duration::ZERO, 0);
+        let mut portions = Vec::new();
+        let mut now = Duration::ZERO;
+        let mut position = 0;
         while position < 400 {
             match pace.portion(now, 0, position) {
                 Ok(next) => {

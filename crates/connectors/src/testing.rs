@@ -49,7 +49,8 @@ impl Table {
     pub(crate) fn new(kind: ConnectorKind, options: &[(&str, &str)], schema: Schema) -> Self {
         let options = options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let connector = ConnectorSpec { kind, options };
-        let (metadata, store_address) = (BTreeMap::new(), StoreAddress::default());
+        let metadata = BTreeMap::new();
+        let store_address = StoreAddress::default();
         Self { connector, schema: Arc::new(schema), metadata, store_address, has_marker: false }
     }
 

@@ -165,7 +165,8 @@ fn create(index: usize, (name, namespace, owner): Account, restore: Option<Resto
 
 /// The commands that let a job run.
 fn begin(index: usize) -> [Command; 2] {
-    let (job, attempt) = (job(index), Attempt(1));
+    let job = job(index);
+    let attempt = Attempt(1);
     let start = StartAttempt {
         job: job.clone(),
         attempt,
@@ -255,7 +256,8 @@ impl World {
                     return Ok(());
                 };
                 let entry = &self.state.snapshots[&id];
-                let (bytes, nonce) = (entry.charged_bytes + more, entry.nonce.clone());
+                let bytes = entry.charged_bytes + more;
+                let nonce = entry.nonce.clone();
                 let failed = entry.state == SnapshotState::Failed;
                 let reply = self.apply(Command::Grant { snapshot: id.clone(), nonce, bytes })?;
                 prop_assert!(!failed || reply.is_err(), "a grant after the end");
@@ -368,7 +370,8 @@ impl World {
     /// Lets a new job claim a snapshot; it gives that up again when it is cancelled.
     fn claim(&mut self, which: usize) -> Result<(), TestCaseError> {
         let Some(id) = self.pick(which, &[SnapshotState::Completed]) else { return Ok(()) };
-        let (index, account) = (JOBS.len() + self.claims, CLAIMANTS[self.claims % CLAIMANTS.len()]);
+        let index = JOBS.len() + self.claims;
+        let account = CLAIMANTS[self.claims % CLAIMANTS.len()];
         let restore = RestoreRecord {
             directory: String::new(),
             snapshot: Some(id.clone()),
@@ -393,7 +396,8 @@ impl World {
 
     /// A deleted snapshot needs nothing any more.
     fn leave(&mut self, id: &SnapshotId) {
-        let (of, account) = (self.taken[id].job, self.taken[id].account);
+        let of = self.taken[id].job;
+        let account = self.taken[id].account;
         let needed = std::mem::take(&mut self.taken.get_mut(id).unwrap().needs);
         for name in needed {
             if let Some(file) = self.shared_files.get_mut(&(of, name)) {
@@ -481,7 +485,8 @@ impl World {
         anew.snapshots = self.state.snapshots.values().cloned().collect::<Catalogue>();
         for index in 0..LEVELS.len() {
             let level = level(index);
-            let (stored, usage) = (self.stored(&level), self.state.usage(&level));
+            let stored = self.stored(&level);
+            let usage = self.state.usage(&level);
             prop_assert!(stored <= usage.bytes, "{stored} bytes on storage, {} charged at {level}", usage.bytes);
             prop_assert!(
                 !idle || stored == usage.bytes,

@@ -380,7 +380,8 @@ fn look(state: &State, now: Millis, name: &str, words: &[&str]) -> Option<String
             .unwrap_or_else(|| "none".to_owned()),
         "estimate" => {
             let estimate = |kind| state.estimate(&job(words[0]), kind);
-            let (checkpoint, savepoint) = (estimate(SnapshotKind::Checkpoint), estimate(SnapshotKind::Savepoint));
+            let checkpoint = estimate(SnapshotKind::Checkpoint);
+            let savepoint = estimate(SnapshotKind::Savepoint);
             format!("checkpoint={checkpoint} savepoint={savepoint}")
         }
         _ => return None,
@@ -393,7 +394,8 @@ fn scenarios_of_admission_replay() {
         let mut state = State::default();
         move |words, out| {
             let now = Millis(words[0].parse().unwrap());
-            let (name, words) = (words[1], &words[2..]);
+            let name = words[1];
+            let words = &words[2..];
             if let Some(seen) = look(&state, now, name, words) {
                 writeln!(out, "{seen}").unwrap();
                 return;

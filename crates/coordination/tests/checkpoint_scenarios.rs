@@ -211,7 +211,8 @@ fn show(action: &Action) -> String {
     match action {
         Action::Settle(id) => format!("settle {id}"),
         Action::Reserve(r) => {
-            let (directory, trigger) = (&r.directory, r.trigger.as_str());
+            let directory = &r.directory;
+            let trigger = r.trigger.as_str();
             format!("reserve {} barrier={} {trigger} deadline={} {directory}", r.snapshot, r.barrier, r.deadline_ms)
         }
         Action::Copy(id) => format!("copy {id}"),

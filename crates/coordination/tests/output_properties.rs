@@ -264,7 +264,9 @@ impl World {
             data_address: String::new(),
             started_in: Some(writer.started).filter(|started| *started != self.attempt),
         };
-        let (placements, splits, passed_over) = (self.writers.iter().map(placement).collect(), Vec::new(), Vec::new());
+        let placements = self.writers.iter().map(placement).collect();
+        let splits = Vec::new();
+        let passed_over = Vec::new();
         let start = StartAttempt {
             job: job(),
             attempt: self.attempt,
@@ -427,7 +429,8 @@ fn a_snapshot_with_output_of_an_attempt_that_was_replaced_does_not_complete() {
     world.start([false; SUBTASKS], false);
     let contents = |has_output| Contents { has_output, ..Contents::default() };
     let complete = |has_output| {
-        let (snapshot, nonce) = (snapshot.clone(), Nonce(barrier.to_string()));
+        let snapshot = snapshot.clone();
+        let nonce = Nonce(barrier.to_string());
         Command::Complete(Box::new(Completion::new(snapshot, nonce, contents(has_output))))
     };
     assert_eq!(world.apply(complete(true)).unwrap_err().code, weir_types::Code::Fenced);

@@ -211,7 +211,8 @@ pub enum Element {
 
 /// Bytes that each row of these columns takes, about: those of texts and lists are counted, and all else is shared out evenly.
 pub(crate) fn row_bytes(columns: &[ArrayRef], rows: usize) -> Vec<u32> {
-    let (mut bytes, mut even) = (vec![0_u32; rows], 0);
+    let mut bytes = vec![0_u32; rows];
+    let mut even = 0;
     let between = |ends: &[i32]| ends[1].abs_diff(ends[0]) as usize;
     for column in columns {
         match column.data_type() {
@@ -221,7 +222,8 @@ pub(crate) fn row_bytes(columns: &[ArrayRef], rows: usize) -> Vec<u32> {
                 add(&mut bytes, column.as_string_view().lengths().map(|length| length as usize), 1);
             }
             DataType::List(_) => {
-                let (list, values) = (column.as_list::<i32>(), column.as_list::<i32>().values());
+                let list = column.as_list::<i32>();
+                let values = column.as_list::<i32>().values();
                 let each = array_bytes(&values.to_data()) / values.len().max(1);
                 add(&mut bytes, list.offsets().windows(2).map(between), each.max(1));
             }
@@ -276,7 +278,8 @@ fn compact_column(column: &ArrayRef) -> Result<ArrayRef> {
         DataType::List(field) if has_views(field.data_type()) => {
             let array = column.as_list::<i32>();
             let values = compact_column(array.values())?;
-            let (offsets, nulls) = (array.offsets().clone(), array.nulls().cloned());
+            let offsets = array.offsets().clone();
+            let nulls = array.nulls().cloned();
             Arc::new(ListArray::try_new(Arc::clone(field), offsets, values, nulls).map_err(failed)?)
         }
         _ => Arc::clone(column),

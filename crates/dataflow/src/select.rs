@@ -18,7 +18,8 @@ pub(crate) fn take(column: &ArrayRef, rows: &UInt32Array) -> Result<ArrayRef> {
         return compute::take(column, rows, None);
     };
     let nulls = nulls_of(texts, |valid| compute::take(valid, rows, None))?;
-    let (bytes, offsets) = (texts.value_data(), texts.value_offsets());
+    let bytes = texts.value_data();
+    let offsets = texts.value_offsets();
     copied(rows.values().iter().map(|&row| text(bytes, offsets, row as usize)), nulls)
 }
 
@@ -72,14 +73,16 @@ impl Filter {
 
     fn texts(&self, texts: &StringArray, runs: &[(usize, usize)]) -> Result<ArrayRef> {
         let from = texts.value_offsets();
-        let (mut offsets, mut len) = (Vec::with_capacity(self.predicate.count() + 1), 0);
+        let mut offsets = Vec::with_capacity(self.predicate.count() + 1);
+        let mut len = 0;
         offsets.push(0);
         for &(start, end) in runs {
             let left_out = from[start] - len;
             offsets.extend(from[start + 1..=end].iter().map(|offset| offset - left_out));
             len = from[end] - left_out;
         }
-        let (first, len) = (from[0] as usize, len as usize);
+        let first = from[0] as usize;
+        let len = len as usize;
         // Where rows of several kinds share a table, those of other kinds have no text in this column.
         let bytes = if first + len == from[texts.len()] as usize {
             texts.values().slice_with_length(first, len)
@@ -113,7 +116,8 @@ fn short_texts(column: &ArrayRef) -> Option<&StringArray> {
 /// The bytes from those of a row on, and how many are its own.
 #[inline(always)]
 fn text<'a>(bytes: &'a [u8], offsets: &[i32], row: usize) -> (&'a [u8], usize) {
-    let (end, start) = (offsets[row + 1] as usize, offsets[row] as usize);
+    let end = offsets[row + 1] as usize;
+    let start = offsets[row] as usize;
     (&bytes[start..], end - start)
 }
 
@@ -129,7 +133,8 @@ fn copied<'a>(
     texts: impl ExactSizeIterator<Item = (&'a [u8], usize)> + Clone,
     nulls: Option<NullBuffer>,
 ) -> Result<ArrayRef> {
-    let (mut offsets, mut len) = (Vec::with_capacity(texts.len() + 1), 0);
+    let mut offsets = Vec::with_capacity(texts.len() + 1);
+    let mut len = 0;
     offsets.push(0);
     offsets.extend(texts.clone().map(|(_, own)| {
         len += own;

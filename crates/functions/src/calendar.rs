@@ -34,7 +34,8 @@ pub fn check(column: &dyn Array) -> Result<(), ArrowError> {
 
 /// What the rows have of the values that they share with others.
 fn covered(offsets: &[i32], values: &ArrayRef) -> ArrayRef {
-    let (first, last) = (offsets.first().copied().unwrap_or(0), offsets.last().copied().unwrap_or(0));
+    let first = offsets.first().copied().unwrap_or(0);
+    let last = offsets.last().copied().unwrap_or(0);
     values.slice(first as usize, (last - first) as usize)
 }
 
@@ -68,7 +69,8 @@ fn check_times(column: &dyn Array) -> Result<(), ArrowError> {
 fn bounds(data_type: &DataType) -> (i64, i64) {
     // A day on either side, so that time zones have room.
     let days = |date: NaiveDate| date.signed_duration_since(NaiveDate::default()).num_days();
-    let (first, last) = (days(NaiveDate::MIN) + 1, days(NaiveDate::MAX) - 1);
+    let first = days(NaiveDate::MIN) + 1;
+    let last = days(NaiveDate::MAX) - 1;
     let per_day = |unit: TimeUnit| per_second(unit) * DAY;
     match data_type {
         DataType::Time32(unit) | DataType::Time64(unit) => (0, per_day(*unit) - 1),

@@ -113,7 +113,8 @@ fn operation(binary: &BinaryExpr) -> Result<pb::Operation> {
     let BinaryExpr { left, op, right } = binary;
     let name = OPERATORS.iter().find(|(known, _)| known == op).map(|(_, name)| *name);
     let name = name.ok_or_else(|| Error::internal(format!("there is no name for the operator {op}")))?;
-    let (mut operands, mut rest) = (vec![to_wire(right)?], left.as_ref());
+    let mut operands = vec![to_wire(right)?];
+    let mut rest = left.as_ref();
     while let Expr::BinaryExpr(BinaryExpr { left, op: same, right }) = rest
         && same == op
     {
@@ -152,7 +153,8 @@ pub(crate) fn from_wire(expr: pb::Expression) -> Result<Expr> {
         }
         Kind::Cast(cast) => {
             let pb::Cast { operand, to, or_null } = *cast;
-            let (operand, to) = (unboxed(there(operand)?)?, there(to)?.try_into()?);
+            let operand = unboxed(there(operand)?)?;
+            let to = there(to)?.try_into()?;
             match or_null {
                 false => Expr::Cast(Cast::new(operand, to)),
                 true => Expr::TryCast(TryCast::new(operand, to)),
@@ -165,7 +167,8 @@ pub(crate) fn from_wire(expr: pb::Expression) -> Result<Expr> {
             if escape.1.is_some() {
                 return Err(incomplete());
             }
-            let (operand, pattern) = (unboxed(there(operand)?)?, unboxed(there(pattern)?)?);
+            let operand = unboxed(there(operand)?)?;
+            let pattern = unboxed(there(pattern)?)?;
             Expr::Like(Like::new(negated, operand, pattern, escape.0, ignores_case))
         }
         Kind::InList(list) => {
@@ -174,7 +177,8 @@ pub(crate) fn from_wire(expr: pb::Expression) -> Result<Expr> {
         }
         Kind::Between(between) => {
             let pb::Between { operand, low, high, negated } = *between;
-            let (low, high) = (unboxed(there(low)?)?, unboxed(there(high)?)?);
+            let low = unboxed(there(low)?)?;
+            let high = unboxed(there(high)?)?;
             Expr::Between(Between::new(unboxed(there(operand)?)?, negated, low, high))
         }
         Kind::Not(expr) => Expr::Not(unboxed(expr)?),

@@ -135,7 +135,8 @@ fn column(data_type: &DataType, values: Vec<pb::Value>) -> Result<ArrayRef> {
         }
         DataType::Struct(fields) => {
             let rows = taken!(values, Parts);
-            let (length, nulls) = (rows.len(), NullBuffer::from_iter(rows.iter().map(Option::is_some)));
+            let length = rows.len();
+            let nulls = NullBuffer::from_iter(rows.iter().map(Option::is_some));
             let mut columns = vec![Vec::with_capacity(length); fields.len()];
             for row in rows {
                 let row = row.map_or_else(|| vec![pb::Value::default(); fields.len()], |row| row.values);

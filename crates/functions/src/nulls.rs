@@ -73,7 +73,8 @@ mod tests {
         fn nulls_are_those_that_were_pushed_and_kept(
             steps in prop::collection::vec((prop::collection::vec(prop::bool::weighted(0.97), 0..150), 0_usize..300), 0..5),
         ) {
-            let (mut builder, mut plain) = (NullsBuilder::default(), Vec::new());
+            let mut builder = NullsBuilder::default();
+            let mut plain = Vec::new();
             for (values, kept) in steps {
                 values.iter().for_each(|is_valid| builder.push(*is_valid));
                 plain.extend(values);

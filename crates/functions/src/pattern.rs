@@ -30,7 +30,9 @@ const WRITTEN: &str = "GYQqwWFecnAU";
 /// A pattern of `SimpleDateFormat` as one of these. There `u` alone is the day of the week, from Monday on: `U` here, which Java
 /// does not have.
 pub(crate) fn of_simple_format(text: &str, out: &mut String) {
-    let (mut characters, mut is_quoted, mut before) = (text.chars().peekable(), false, None);
+    let mut characters = text.chars().peekable();
+    let mut is_quoted = false;
+    let mut before = None;
     while let Some(character) = characters.next() {
         is_quoted ^= character == '\'';
         let is_alone = before.replace(character) != Some('u') && characters.peek() != Some(&'u');
@@ -204,7 +206,8 @@ fn write_offset(letter: char, count: usize, offset: i64, out: &mut String) {
         out.push('Z');
         return;
     }
-    let (hours, minutes) = (offset.abs() / 3600, offset.abs() / 60 % 60);
+    let hours = offset.abs() / 3600;
+    let minutes = offset.abs() / 60 % 60;
     out.push(if offset < 0 { '-' } else { '+' });
     pad(hours, 2, out);
     match (letter, count) {
@@ -283,7 +286,8 @@ fn pad(value: i64, width: usize, out: &mut String) {
         out.push('-');
     }
     let mut digits = [b'0'; 20];
-    let (mut rest, mut start) = (value.unsigned_abs(), digits.len());
+    let mut rest = value.unsigned_abs();
+    let mut start = digits.len();
     while rest > 0 || start == digits.len() {
         start -= 1;
         digits[start] = b'0' + (rest % 10) as u8;

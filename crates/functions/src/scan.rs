@@ -58,7 +58,8 @@ pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option
 /// Every place of a byte.
 #[inline(always)]
 pub fn places(text: &[u8], wanted: u8) -> impl Iterator<Item = usize> {
-    let (mut found, mut next) = (0_u64, 0);
+    let mut found = 0_u64;
+    let mut next = 0;
     std::iter::from_fn(move || {
         while found == 0 {
             found = (next < text.len()).then(|| window(text, next, [wanted]))?;
@@ -77,7 +78,8 @@ pub fn part(bytes: &[u8], len: usize, separator: u8, index: usize) -> Option<Ran
     if let Some(first) = bytes.first_chunk::<WINDOW>() {
         // The end of the text ends a part, too.
         let end = if len < WINDOW { 1_u64 << len } else { 0 };
-        let (mut ends, mut before) = (window(first, 0, [separator]) & end.wrapping_sub(1) | end, None);
+        let mut ends = window(first, 0, [separator]) & end.wrapping_sub(1) | end;
+        let mut before = None;
         for _ in 0..index.min(WINDOW) {
             (ends, before) = (ends & ends.wrapping_sub(1), Some(ends));
         }

@@ -166,7 +166,8 @@ fn listed(expr: &Expr, negated: bool) -> Option<(&Expr, Vec<Expr>)> {
 /// An integer that is compared with a constant, without a cast that every value fits: `CAST(a % 10 AS INT) = 3`.
 fn uncast(left: Expr, right: Expr, schema: &DFSchema) -> Result<(Expr, Expr)> {
     let (Expr::Cast(cast), Expr::Literal(value, _)) = (&left, &right) else { return Ok((left, right)) };
-    let (from, to) = (cast.expr.get_type(schema)?, cast.field.data_type());
+    let from = cast.expr.get_type(schema)?;
+    let to = cast.field.data_type();
     let fits = from.primitive_width() <= to.primitive_width() || is_joined(&cast.expr, Operator::Modulo);
     if !from.is_signed_integer() || !to.is_signed_integer() || !fits {
         return Ok((left, right));

@@ -149,7 +149,8 @@ impl Local {
 
     /// From date and time of day; none if there is no such date or time.
     pub fn from_parts(date: (i64, u32, u32), time: (u32, u32, u32), nanos: u32) -> Option<Self> {
-        let ((year, month, day), (hour, minute, second)) = (date, time);
+        let (year, month, day) = date;
+        let (hour, minute, second) = time;
         let valid = (1..=12).contains(&month) && day >= 1 && day <= days_in_month(year, month);
         if !valid || hour > 23 || minute > 59 || second > 59 {
             return None;
@@ -428,7 +429,8 @@ pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
         let instant = Local { seconds: days * DAY, nanos: 0 };
         Some((to_local(instant, zone)?.seconds - instant.seconds) * 1000)
     };
-    let (first, last) = (days_from_civil(1992, 1, 1), days_from_civil(2038, 1, 1));
+    let first = days_from_civil(1992, 1, 1);
+    let last = days_from_civil(2038, 1, 1);
     let found = east_ms(last)?;
     (first..last)
         .step_by(7)

@@ -164,7 +164,8 @@ pub fn casts_implicitly(from: &DataType, to: &DataType) -> bool {
 /// they stay apart.
 pub fn parts_cast(from: &DataType, to: &DataType, casts: fn(&DataType, &DataType) -> bool) -> bool {
     let part = |from: &Field, to: &Field, casts: fn(&DataType, &DataType) -> bool| {
-        let (from, to) = (from.data_type(), to.data_type());
+        let from = from.data_type();
+        let to = to.data_type();
         (*from == DataType::Null || is_instant(from) == is_instant(to)) && casts(from, to)
     };
     match (from, to) {
@@ -226,7 +227,8 @@ fn common_part(left: &FieldRef, right: &FieldRef) -> Option<FieldRef> {
 }
 
 fn common_number(left: &DataType, right: &DataType) -> Option<DataType> {
-    let (left_rank, right_rank) = (rank(left)?, rank(right)?);
+    let left_rank = rank(left)?;
+    let right_rank = rank(right)?;
     // As in Flink, an integer becomes a FLOAT beside one, though that keeps fewer digits; a DECIMAL becomes a DOUBLE.
     if is_float(left) != is_float(right) {
         let (float, exact) = if is_float(left) { (left, right) } else { (right, left) };
@@ -291,9 +293,10 @@ pub enum Arithmetic {
 /// Result of decimal arithmetic, for operands of which at least one is a DECIMAL and the other exact.
 pub fn decimal_result(operator: Arithmetic, left: &DataType, right: &DataType) -> Option<DataType> {
     let wide = |(precision, scale): (u8, i8)| (i16::from(precision), i16::from(scale));
-    let ((left_precision, left_scale), (right_precision, right_scale)) =
-        (wide(decimal_of(left)?), wide(decimal_of(right)?));
-    let (left_digits, right_digits) = (left_precision - left_scale, right_precision - right_scale);
+    let (left_precision, left_scale) = wide(decimal_of(left)?);
+    let (right_precision, right_scale) = wide(decimal_of(right)?);
+    let left_digits = left_precision - left_scale;
+    let right_digits = right_precision - right_scale;
     Some(match operator {
         Arithmetic::Add | Arithmetic::Subtract => {
             let scale = left_scale.max(right_scale);

@@ -87,7 +87,8 @@ pub struct SplitDiff {
 impl SplitDiff {
     /// Records read between the two; negative if the second is earlier.
     pub fn records(&self) -> Option<i128> {
-        let (from, to) = (self.from.as_ref()?, self.to.as_ref()?);
+        let from = self.from.as_ref()?;
+        let to = self.to.as_ref()?;
         Some(i128::from(to.offset) - i128::from(from.offset))
     }
 }
@@ -101,7 +102,8 @@ pub fn diff(from: &Snapshot, to: &Snapshot) -> Result<Diff> {
     let tables = |snapshot: &Snapshot| -> BTreeMap<_, _> {
         snapshot.tables().iter().map(|table| (key(table), Arc::clone(table))).collect()
     };
-    let (old, new) = (tables(from), tables(to));
+    let old = tables(from);
+    let new = tables(to);
     let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let compared = keys.into_iter().map(|key| {
         let counted = match (old.get(key), new.get(key)) {
@@ -130,7 +132,8 @@ fn operators(from: &Snapshot, to: &Snapshot) -> Vec<OperatorDiff> {
         }
         least
     };
-    let (old, new) = (watermarks(from), watermarks(to));
+    let old = watermarks(from);
+    let new = watermarks(to);
     let uids: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let shown = |uid: &OperatorUid| OperatorDiff {
         operator: uid.clone(),
@@ -147,7 +150,8 @@ fn sources(from: &Snapshot, to: &Snapshot) -> Vec<SplitDiff> {
             .flat_map(|part| part.splits.iter().map(|split| ((part.uid.clone(), split.split.clone()), split.clone())))
             .collect()
     };
-    let (old, new) = (splits(from), splits(to));
+    let old = splits(from);
+    let new = splits(to);
     let keys: BTreeSet<_> = old.keys().chain(new.keys()).collect();
     let shown = |key: &(OperatorUid, String)| SplitDiff {
         operator: key.0.clone(),
@@ -191,7 +195,8 @@ impl Kinds {
 }
 
 fn compare(old: &Arc<Table>, new: &Arc<Table>) -> Result<TableDiff> {
-    let (old_kinds, new_kinds) = (Kinds::of(&old.columns()?), Kinds::of(&new.columns()?));
+    let old_kinds = Kinds::of(&old.columns()?);
+    let new_kinds = Kinds::of(&new.columns()?);
     let mut diff = TableDiff { bytes_from: old.bytes(), bytes_to: new.bytes(), ..TableDiff::default() };
     if old_kinds.key_forms != new_kinds.key_forms {
         diff.note = Some("the key columns differ".to_owned());
@@ -244,8 +249,10 @@ fn fingerprints(
     let converter = |forms: &[(String, DataType)]| {
         RowConverter::new(forms.iter().map(|(_, data_type)| SortField::new(data_type.clone())).collect())
     };
-    let (key_rows, value_rows) = (converter(&kinds.key_forms), converter(&kinds.value_forms));
-    let (key_rows, value_rows) = (key_rows.map_err(incomparable)?, value_rows.map_err(incomparable)?);
+    let key_rows = converter(&kinds.key_forms);
+    let value_rows = converter(&kinds.value_forms);
+    let key_rows = key_rows.map_err(incomparable)?;
+    let value_rows = value_rows.map_err(incomparable)?;
     HashGroups::new(table.scan(&projection)?, move |batch| {
         let keys = encode(&key_rows, batch, keys.clone())?;
         let values = encode(&value_rows, batch, values.clone())?;

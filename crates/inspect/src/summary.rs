@@ -145,7 +145,9 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
     for operator in operators.values_mut() {
         operator.splits.sort_by(|a, b| a.split.cmp(&b.split));
     }
-    let (mut rows, mut files, mut bytes) = (0_u64, 0, 0_u64);
+    let mut rows = 0_u64;
+    let mut files = 0;
+    let mut bytes = 0_u64;
     for table in snapshot.tables() {
         let summary = table_summary(table, ranges, depth.heaviest)?;
         rows += summary.rows;
@@ -175,7 +177,8 @@ pub fn summarise(snapshot: &Snapshot, depth: Depth) -> Result<Summary> {
 
 fn table_summary(table: &Arc<Table>, ranges: Parallelism, heaviest: usize) -> Result<TableSummary> {
     let mut counts = vec![0_u64; ranges.get() as usize];
-    let (mut keys, mut rows) = (0, 0);
+    let mut keys = 0;
+    let mut rows = 0;
     // The lightest of the heaviest is on top; of those that weigh the same, the last in the order of hashes.
     let mut heavy: BinaryHeap<Reverse<(u64, Reverse<u64>)>> = BinaryHeap::new();
     let mut groups = HashGroups::new(table.scan(&[0])?, |_| Ok(()))?;

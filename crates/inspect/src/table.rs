@@ -51,7 +51,8 @@ pub struct Columns {
 
 impl Columns {
     fn of(stored: SchemaRef) -> Self {
-        let (mut fields, mut origins) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut origins = Vec::new();
         for (index, field) in stored.fields().iter().enumerate() {
             fields.push(Arc::clone(field));
             origins.push(Origin::Stored(index));

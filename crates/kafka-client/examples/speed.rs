@@ -15,7 +15,8 @@ use weir_types::{Error, Result};
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let mut numbers = env::args().skip(1).filter_map(|number| number.parse::<u64>().ok());
-    let (records, bytes) = (numbers.next().unwrap_or(2_000_000), numbers.next().unwrap_or(100));
+    let records = numbers.next().unwrap_or(2_000_000);
+    let bytes = numbers.next().unwrap_or(100);
     let Some(kafka) = Kafka::start(Options { optimised: true, ..Options::default() }) else { return Ok(()) };
     let bootstrap = kafka.bootstrap(Listener::Plaintext);
     let client =
@@ -36,7 +37,8 @@ async fn main() -> Result<()> {
     let measure = Measure::begin(&kafka, false)?;
     let mut reader = Reader::new(&client);
     reader.add(TopicPartition::new("speed", 0), 0);
-    let (mut read, mut read_bytes) = (0, 0);
+    let mut read = 0;
+    let mut read_bytes = 0;
     while read < records {
         let batch = reader.next().await?;
         read += batch.len() as u64;
@@ -91,7 +93,8 @@ struct Measure<'a> {
 
 impl<'a> Measure<'a> {
     fn begin(kafka: &'a Kafka, of_children: bool) -> Result<Self> {
-        let (cpu, broker) = (cpu_time(of_children)?, broker_time(kafka)?);
+        let cpu = cpu_time(of_children)?;
+        let broker = broker_time(kafka)?;
         Ok(Self { kafka, of_children, started: Instant::now(), cpu, broker })
     }
 

@@ -27,7 +27,8 @@ pub(crate) fn versions(fields: &mut Fields, version: i16) -> Read<(i16, Versions
     fields.tagged(|tag, feature| {
         if tag == 2 {
             let finalized = feature.structs(|feature| {
-                let (name, newest) = (feature.text()?, feature.i16()?);
+                let name = feature.text()?;
+                let newest = feature.i16()?;
                 feature.i16()?;
                 Ok((name, newest))
             })?;
@@ -81,7 +82,8 @@ pub(crate) fn metadata(fields: &mut Fields, version: i16) -> Read<Metadata> {
     }
     let controller = fields.i32()?;
     let topics = fields.structs(|topic| {
-        let (code, name) = (topic.i16()?, topic.text()?);
+        let code = topic.i16()?;
+        let name = topic.text()?;
         let id = if version >= 10 { topic_id(topic)? } else { None };
         let mut leader_epochs = BTreeMap::new();
         let is_internal = topic.i8()? != 0;
@@ -127,7 +129,8 @@ fn topics<T>(fields: &mut Fields, mut partition: impl FnMut(&mut Fields) -> Read
 pub(crate) fn offsets(fields: &mut Fields, version: i16) -> Read<Topics<At>> {
     fields.i32()?;
     topics(fields, |partition| {
-        let (number, code) = (partition.i32()?, partition.i16()?);
+        let number = partition.i32()?;
+        let code = partition.i16()?;
         partition.i64()?;
         let offset = partition.i64()?;
         if version >= 4 {
@@ -204,7 +207,9 @@ pub(crate) type ProduceOutcome = (i32, i16, i64, String);
 
 pub(crate) fn written(fields: &mut Fields, version: i16) -> Read<Topics<ProduceOutcome>> {
     topics(fields, |partition| {
-        let (number, code, offset) = (partition.i32()?, partition.i16()?, partition.i64()?);
+        let number = partition.i32()?;
+        let code = partition.i16()?;
+        let offset = partition.i64()?;
         partition.i64()?;
         if version >= 5 {
             partition.i64()?;
@@ -267,8 +272,10 @@ fn fetched_with(
         fields.i32()?;
     }
     let partition = |fields: &mut Fields| {
-        let (partition, code) = (fields.i32()?, fields.i16()?);
-        let (high_watermark, last_stable) = (fields.i64()?, fields.i64()?);
+        let partition = fields.i32()?;
+        let code = fields.i16()?;
+        let high_watermark = fields.i64()?;
+        let last_stable = fields.i64()?;
         let start = if version >= 5 { fields.i64()? } else { -1 };
         let aborted = fields.structs(|aborted| Ok((aborted.i64()?, aborted.i64()?)))?;
         if version >= 11 {

@@ -176,7 +176,8 @@ impl Client {
     async fn end_with(&self, prepared: &Prepared, commit: bool, id_use: IdUse) -> Result<Outcome> {
         let id = &prepared.transactional_id;
         let mut retry = self.cluster.retry();
-        let (mut is_asked, mut is_refused) = (false, false);
+        let mut is_asked = false;
+        let mut is_refused = false;
         loop {
             let known = match self.known(prepared, is_refused, id_use).await {
                 Ok(known) => known,

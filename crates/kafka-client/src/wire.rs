@@ -100,7 +100,8 @@ impl Fields {
     pub(crate) fn tagged(&mut self, mut read: impl FnMut(u32, &mut Self) -> Read<()>) -> Read<()> {
         let count = if self.flexible { self.varint()? } else { 0 };
         for _ in 0..count {
-            let (tag, length) = (self.varint()?, self.varint()?);
+            let tag = self.varint()?;
+            let length = self.varint()?;
             let rest = self.take(length as usize)?;
             read(tag, &mut Self { rest, flexible: true })?;
         }

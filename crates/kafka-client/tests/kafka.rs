@@ -333,7 +333,8 @@ async fn every_login_works_and_wrong_ones_say_why_without_secrets() {
             kafka::USER
         )
     };
-    let (plain, scram) = (module("plain.Plain", &quoted), module("scram.Scram", &quoted));
+    let plain = module("plain.Plain", &quoted);
+    let scram = module("scram.Scram", &quoted);
     let token = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=\"ann\";";
     let logins =
         [("PLAIN", plain.as_str()), ("SCRAM-SHA-256", &scram), ("SCRAM-SHA-512", &scram), ("OAUTHBEARER", token)];

@@ -159,7 +159,8 @@ impl Authority {
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(failed)?;
 
-        let (layout, directory) = (&self.layout, self.layout.directory(node));
+        let layout = &self.layout;
+        let directory = self.layout.directory(node);
         if !directory.exists() {
             let made = std::fs::create_dir(&directory).and_then(|()| layout.hand_over(&File::open(&directory)?));
             made.map_err(|error| unwritten(&directory, &error))?;

@@ -34,7 +34,8 @@ pub(crate) fn is_admin(user: u32) -> bool {
 /// The user at the other end; none if that is on another machine, or nobody has it open.
 pub(crate) async fn of(stream: &TcpStream) -> Option<u32> {
     let canonical = |address: SocketAddr| SocketAddr::new(address.ip().to_canonical(), address.port());
-    let (theirs, ours) = (canonical(stream.peer_addr().ok()?), canonical(stream.local_addr().ok()?));
+    let theirs = canonical(stream.peer_addr().ok()?);
+    let ours = canonical(stream.local_addr().ok()?);
     if !theirs.ip().is_loopback() {
         return None;
     }
@@ -95,7 +96,8 @@ fn read_tables(theirs: SocketAddr, ours: SocketAddr) -> Option<u32> {
 
 /// Finds the holder among the lines of `/proc/net/tcp`.
 fn find(mut lines: impl Iterator<Item = String>, theirs: SocketAddr, ours: SocketAddr) -> Option<u32> {
-    let (theirs, ours) = (written(theirs), written(ours));
+    let theirs = written(theirs);
+    let ours = written(ours);
     lines.find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [_, local, remote, _, _, _, _, user, _, inode, ..] if local == theirs && remote == ours && inode != "0" => {
             user.parse().ok()

@@ -26,7 +26,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// Serves `routes`, whose requests bear a [`Peer`](crate::Peer), until `shutdown` is cancelled and open requests are answered.
 /// Dropping this cuts them off.
 pub async fn serve(listener: Listener, routes: Router, shutdown: CancellationToken) {
-    let (mut open, rates) = (JoinSet::new(), Rates::of_calls());
+    let mut open = JoinSet::new();
+    let rates = Rates::of_calls();
     let mut connections = Box::pin(listener.connections(Protocol::Http));
     loop {
         tokio::select! {

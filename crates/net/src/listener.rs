@@ -243,7 +243,9 @@ mod tests {
     #[tokio::test]
     async fn connections_send_small_messages_at_once_and_are_closed_beyond_the_limit() {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (places, rates, refusals) = (OriginLimits::new(1, 1), Rates::new(1, 1), AtomicU64::new(0));
+        let places = OriginLimits::new(1, 1);
+        let rates = Rates::new(1, 1);
+        let refusals = AtomicU64::new(0);
         let handshaker = Handshaker {
             secured: None,
             protocol: Protocol::Http,

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn a_stranger_has_its_burst_and_then_its_rate_and_takes_nothing_from_others() {
-        let (rates, start) = (Rates::new(10, 3), Instant::now());
+        let rates = Rates::new(10, 3);
+        let start = Instant::now();
         let stranger = |address: &str| Peer {
             address: address.parse().unwrap(),
             secured: true,

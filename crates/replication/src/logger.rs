@@ -21,7 +21,8 @@ impl Drain for ToTracing {
         let mut fields = Fields(String::new());
         // Writing to a string cannot fail.
         let _written = record.kv().serialize(record, &mut fields);
-        let (message, fields) = (record.msg(), fields.0);
+        let message = record.msg();
+        let fields = fields.0;
         match record.level() {
             Level::Critical | Level::Error => tracing::error!(target: "raft", %fields, "{message}"),
             Level::Warning => tracing::warn!(target: "raft", %fields, "{message}"),

@@ -217,7 +217,8 @@ impl<M: StateMachine> Member<M> {
 
     /// Takes a batch of requests.
     pub fn on_requests(&mut self, requests: impl Iterator<Item = Request>) {
-        let (mut entries, mut replies) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut replies = Vec::new();
         let proposed = |data| Entry { data, context: Bytes::from_static(PROPOSED), ..Entry::default() };
         for request in requests {
             match request {
@@ -344,7 +345,9 @@ impl<M: StateMachine> Member<M> {
             return Ok(());
         }
         let data = self.machine.read().snapshot();
-        let (index, bytes, log_bytes) = (self.applied, data.len(), self.raft.store().log_bytes());
+        let index = self.applied;
+        let bytes = data.len();
+        let log_bytes = self.raft.store().log_bytes();
         let commit = self.raft.raft.raft_log.committed;
         let compaction = self.compaction;
         self.raft.mut_store().compact(index, commit, data, &compaction)?;

@@ -150,7 +150,8 @@ impl<M: StateMachine> Member<M> {
 
     /// All members, as this one knows them.
     pub fn members(&self) -> Vec<MemberStatus> {
-        let (raft, conf) = (&self.raft.raft, self.raft.store().conf());
+        let raft = &self.raft.raft;
+        let conf = self.raft.store().conf();
         let leads = raft.state == StateRole::Leader;
         let members = conf.voters.iter().map(|id| (*id, true)).chain(conf.learners.iter().map(|id| (*id, false)));
         let mut members: Vec<MemberStatus> = members

@@ -224,7 +224,8 @@ impl<M: StateMachine> Node<M> {
     /// # Errors
     /// As [`Node::propose`], for each; after an error, those behind it may have been applied all the same.
     pub async fn propose_all(&self, commands: Vec<Bytes>) -> Vec<Result<Bytes>> {
-        let (mut proposed, mut answers) = (Vec::with_capacity(commands.len()), Vec::with_capacity(commands.len()));
+        let mut proposed = Vec::with_capacity(commands.len());
+        let mut answers = Vec::with_capacity(commands.len());
         for data in commands {
             if data.len() > PROPOSAL_BYTES_MAX {
                 answers.push(Err(Error::TooLarge { bytes: data.len(), bytes_max: PROPOSAL_BYTES_MAX }));

@@ -61,7 +61,8 @@ impl<M: StateMachine> Member<M> {
 
     /// The last entries of the log are those that `replies` await.
     pub(crate) fn remember(&mut self, replies: Vec<Reply>) {
-        let (last, term) = (self.raft.raft.raft_log.last_index(), self.raft.raft.term);
+        let last = self.raft.raft.raft_log.last_index();
+        let term = self.raft.raft.term;
         let first = last + 1 - replies.len() as u64;
         self.pending.extend((first..).zip(replies).map(|(index, reply)| Pending { index, term, reply }));
     }

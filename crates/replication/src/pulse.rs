@@ -87,7 +87,8 @@ impl Pulse {
     /// Waits for a heartbeat, and sees to it that others follow for as long as the member leads; false once it has ended.
     fn accompany(&self, member: &watch::Receiver<Status>) -> bool {
         let Ok(first) = self.beats.recv() else { return false };
-        let (mut newest, mut noted) = (BTreeMap::from([first]), Instant::now());
+        let mut newest = BTreeMap::from([first]);
+        let mut noted = Instant::now();
         loop {
             match self.beats.recv_timeout(self.late) {
                 Ok((to, beat)) => {
@@ -135,7 +136,9 @@ mod tests {
         let config = Config { tick: Duration::from_millis(1), election_ticks, ..Config::new(id(1), Vec::new()) };
         let (sent, wire) = channel();
         let (transport, pulse) = Pulse::new(&config, Box::new(Wire(sent)));
-        let (role, term, members) = (Role::Leader, Term(7), BTreeSet::new());
+        let role = Role::Leader;
+        let term = Term(7);
+        let members = BTreeSet::new();
         let status = Status { role, term, leader: None, serving: true, members, stopped: None };
         (transport, pulse, wire, watch::channel(status).0)
     }
@@ -151,7 +154,8 @@ mod tests {
         let beat = message(MessageType::MsgHeartbeat);
         transport.send(id(2), beat.clone());
         transport.send(id(2), message(MessageType::MsgAppend));
-        let (first, append) = (wire.recv().unwrap().1, wire.recv().unwrap().1);
+        let first = wire.recv().unwrap().1;
+        let append = wire.recv().unwrap().1;
         assert!(is_heartbeat(&first) && !is_heartbeat(&append));
         for _ in 0..5 {
             assert_eq!(wire.recv().unwrap(), (id(2), beat.clone()));

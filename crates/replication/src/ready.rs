@@ -24,7 +24,8 @@ impl<M: StateMachine> Member<M> {
     /// Does what raft has ready.
     pub(crate) fn on_ready(&mut self) -> UserResult<()> {
         let mut ready = self.raft.ready();
-        let (entries, mut hard_state) = (ready.take_entries(), ready.hs().cloned());
+        let entries = ready.take_entries();
+        let mut hard_state = ready.hs().cloned();
 
         // Send what only a leader has: raft puts everybody else's messages among the others.
         self.send(ready.take_messages());
@@ -45,7 +46,8 @@ impl<M: StateMachine> Member<M> {
         self.send(ready.take_persisted_messages());
 
         // What persisting has made possible: on a single member, the very entries are committed by it.
-        let (read_states, committed) = (ready.take_read_states(), ready.take_committed_entries());
+        let read_states = ready.take_read_states();
+        let committed = ready.take_committed_entries();
         let mut light = self.raft.advance_append(ready);
         if let Some(commit) = light.commit_index() {
             self.raft.mut_store().set_commit(commit);

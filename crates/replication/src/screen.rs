@@ -127,7 +127,8 @@ mod tests {
     fn what_raft_panics_on_is_dropped_and_the_group_goes_on() {
         let mut group = Group::new();
         let raft = &group.members[0].raft.raft;
-        let (term, last) = (raft.term, raft.raft_log.last_index());
+        let term = raft.term;
+        let last = raft.raft_log.last_index();
         let to_leader = |msg_type| Message { msg_type, from: 2, to: 1, term, ..Message::default() };
         let to_follower = |msg_type| Message { from: 1, to: 2, ..to_leader(msg_type) };
         let entries = vec![Entry { index: last + 5, term, ..Entry::default() }].into();
@@ -179,9 +180,11 @@ mod tests {
             let to = 1 + seed % 2;
             for _ in 0..200 {
                 let raft = &group.members[to as usize - 1].raft.raft;
-                let (term, last) = (raft.term, raft.raft_log.last_index());
+                let term = raft.term;
+                let last = raft.raft_log.last_index();
                 let mut near = |to: u64| [0, to.saturating_sub(1), to, to, to, to, to + 1, u64::MAX][below(8) as usize];
-                let (index, log_term) = (near(last), near(term));
+                let index = near(last);
+                let log_term = near(term);
                 let mut message =
                     Message { to, from: near(3), term: near(term), index, log_term, ..Message::default() };
                 (message.commit, message.commit_term, message.reject_hint) = (near(last + 1), near(term), near(last));

@@ -155,7 +155,8 @@ impl Transfers {
         while outgoing.sent < end {
             let next = end.min(outgoing.sent + self.chunk_bytes);
             let data = outgoing.message.slice(outgoing.sent..next);
-            let (offset, total) = (outgoing.sent as u64, total as u64);
+            let offset = outgoing.sent as u64;
+            let total = total as u64;
             self.outbox.push((to, Frame::Chunk { transfer: outgoing.id, to, total, offset, data }));
             outgoing.sent = next;
         }
@@ -202,9 +203,11 @@ mod tests {
     #[test]
     fn a_snapshot_arrives_whole_whatever_is_lost() {
         for lost in 3..20 {
-            let (mut sender, mut receiver) = (Transfers::new(64), Transfers::new(64));
+            let mut sender = Transfers::new(64);
+            let mut receiver = Transfers::new(64);
             sender.start(1, 1, 2, message());
-            let (mut count, mut arrived) = (0, None);
+            let mut count = 0;
+            let mut arrived = None;
             for _ in 0..100 {
                 arrived = deliver(&mut sender, &mut receiver, |_| {
                     count += 1;

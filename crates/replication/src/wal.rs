@@ -118,7 +118,8 @@ pub(crate) fn decode(path: &Path, file: &[u8]) -> Result<(Vec<Record>, usize)> {
     if file.get(..MAGIC.len()) != Some(&MAGIC) {
         return Err(corrupt(path, 0, "it does not start with a raft log header of this version"));
     }
-    let (mut records, mut offset) = (Vec::new(), MAGIC.len());
+    let mut records = Vec::new();
+    let mut offset = MAGIC.len();
     while offset < file.len() {
         match frame(&file[offset..], offset, records.len() as u64) {
             Frame::Whole { payload, length } => {
@@ -152,7 +153,8 @@ struct Header {
 
 impl Header {
     fn read(bytes: &[u8]) -> Option<Self> {
-        let (checked, stored) = (bytes.get(..16)?, bytes.get(16..HEADER_BYTES)?);
+        let checked = bytes.get(..16)?;
+        let stored = bytes.get(16..HEADER_BYTES)?;
         if crc32c::crc32c(checked) != u32::from_le_bytes(stored.try_into().ok()?) {
             return None;
         }

@@ -186,10 +186,12 @@ mod tests {
     #[tokio::test]
     async fn serves_common_and_own_routes_until_shutdown() {
         let port = Port::reserve().unwrap();
-        let (listener, address) = (port.listen().await.unwrap(), port.address());
+        let listener = port.listen().await.unwrap();
+        let address = port.address();
         let own = Router::new()
             .route("/jobs/x", get(|| async { Err::<(), _>(HttpError(Error::not_found("job \"x\" does not exist"))) }));
-        let (readiness, shutdown) = (Readiness::new(), Shutdown::new());
+        let readiness = Readiness::new();
+        let shutdown = Shutdown::new();
         let server = tokio::spawn(serve(listener, own, RequestCheck::default(), readiness.clone(), shutdown.clone()));
 
         assert!(fetch(address, "/health").await.ends_with("{\"status\":\"ok\"}"));

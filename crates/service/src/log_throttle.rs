@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn what_fails_for_an_hour_is_said_at_once_and_then_once_a_minute_at_most() {
-        let (mut log_throttle, hour) = (LogThrottle::default(), 3_600_000);
+        let mut log_throttle = LogThrottle::default();
+        let hour = 3_600_000;
         let tries = (hour..2 * hour).step_by(200).filter(|now| log_throttle.is_due(Millis(*now)));
         let said: Vec<u64> = tries.map(|now| (now - hour) / 1_000).collect();
         assert_eq!(said[..9], [0, 1, 3, 7, 15, 31, 63, 123, 183]);

@@ -44,7 +44,8 @@ fn from_file(mut file: File, start: u64, snapshot: &SnapshotId) -> Vec<LogEvent>
         return Vec::new();
     }
     let mut reader = BufReader::with_capacity(1 << 16, file.take(BYTES_MAX));
-    let (mut found, mut line) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut line = Vec::new();
     loop {
         line.clear();
         match reader.read_until(b'\n', &mut line) {
@@ -134,7 +135,9 @@ fn unescaped_quote(text: &str) -> Option<usize> {
 /// Microseconds since the epoch of `2026-01-02T03:04:05.678901Z`.
 fn micros(text: &str) -> Option<u64> {
     let number = |range: std::ops::Range<usize>| text.get(range)?.parse::<u64>().ok();
-    let (year, month, day) = (number(0..4)?, number(5..7)?, number(8..10)?);
+    let year = number(0..4)?;
+    let month = number(5..7)?;
+    let day = number(8..10)?;
     let fraction: String =
         text.get(19..)?.strip_prefix('.')?.chars().take_while(char::is_ascii_digit).take(6).collect();
     let micros = format!("{fraction:0<6}").parse::<u64>().ok()?;

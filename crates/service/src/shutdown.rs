@@ -117,7 +117,8 @@ mod tests {
     #[tokio::test]
     async fn a_request_reaches_clones_and_children_but_not_parents() {
         let parent = Shutdown::new();
-        let (clone, child) = (parent.clone(), parent.child());
+        let clone = parent.clone();
+        let child = parent.child();
         child.request();
         assert!(child.is_requested() && !parent.is_requested());
         let other = parent.child();

@@ -241,7 +241,8 @@ impl OpenFile for Handle {
     fn sync(&mut self) -> io::Result<()> {
         let content = &mut *self.disk.0.lock();
         content.change()?;
-        let (is_lost, is_ignored) = (content.takes_loss(), content.ignores_sync);
+        let is_lost = content.takes_loss();
+        let is_ignored = content.ignores_sync;
         let file = content.files.entry(self.file).or_default();
         if !is_lost && !is_ignored {
             let tail = file.now.split_off(file.clean);

@@ -367,7 +367,8 @@ impl<'a> Planner<'a> {
         let scope = Scope::nameless(&query.columns);
         let cx = Context::new(scope, query_at, self.time_zone());
         let constants = Context::new(Scope::nameless(&[]), query_at, self.time_zone());
-        let (mut exprs, mut columns) = (Vec::with_capacity(writable.len()), Vec::with_capacity(writable.len()));
+        let mut exprs = Vec::with_capacity(writable.len());
+        let mut columns = Vec::with_capacity(writable.len());
         let mut dropped_nulls = Vec::new();
         for ((index, target), source) in indices.iter().zip(&writable).zip(targets) {
             let (value, name, at) = match source {
@@ -450,7 +451,8 @@ impl<'a> Planner<'a> {
             && self.writes.iter().any(|write| write.table.connector.kind == weir_connector_kinds::client::KIND);
         let (mut jobs, job_count) = self.selected_jobs()?;
         let remarks: Vec<String> = jobs.iter().flat_map(|job| job.remarks.clone()).collect();
-        let (claim_mode, keeps_joins) = (self.settings.claim_mode, !self.settings.plans_anew);
+        let claim_mode = self.settings.claim_mode;
+        let keeps_joins = !self.settings.plans_anew;
         let said = self.catalog.remarks.take();
         // A session hears of its settings when it makes them.
         let is_known = self.context.session.as_ref().is_some_and(|session| session.settings == self.set);

@@ -88,7 +88,8 @@ fn text(row: u64, bytes: usize) -> Vec<u8> {
 
 fn fill(shape: Shape, rows: usize) -> State {
     let mut keys = KeyTable::new(&[Form::Word], rows);
-    let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut slots = Vec::new();
     let all: Vec<i64> = (0..rows as i64).collect();
     for chunk in all.chunks(BATCH_ROWS) {
         let column: ArrayRef = Arc::new(Int64Array::from(chunk.to_vec()));
@@ -183,7 +184,10 @@ fn main() {
         let store = LocalDirectory::new(directory.path().join("snapshot"));
         let rows = rows / (1 + shape.text / 50) / writers * writers;
         let mut parts: Vec<State> = (0..writers).map(|_| fill(shape, rows / writers)).collect();
-        let (mut times, mut cores, mut disks, mut reads) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut times = Vec::new();
+        let mut cores = Vec::new();
+        let mut disks = Vec::new();
+        let mut reads = Vec::new();
         let mut bytes = 0;
         for round in 0..ROUNDS {
             let (files, taken, computed) = save(&mut parts, &store, round);
@@ -193,7 +197,8 @@ fn main() {
             assert_eq!(files.iter().map(|file| file.rows).sum::<u64>(), rows as u64);
             disks.push(write_rate(directory.path(), bytes).unwrap());
             let part = |files| OperatorSnapshot { uid: "w".to_owned(), files, ..OperatorSnapshot::default() };
-            let (started, first) = (Instant::now(), [part(vec![files[0].clone()])]);
+            let started = Instant::now();
+            let first = [part(vec![files[0].clone()])];
             StateReader::open(&store, &first, KeyRange::FULL, &uncounted())
                 .unwrap()
                 .for_each(|rows| drop(rows.unwrap()));

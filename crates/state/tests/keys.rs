@@ -86,7 +86,8 @@ fn a_null_after_plain_keys_is_a_key_of_its_own() {
     let mut insert = |numbers: Vec<Option<i64>>| {
         let array: ArrayRef = Arc::new(Int64Array::from(numbers));
         let values = [Values::for_key(&array).unwrap()];
-        let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut slots = Vec::new();
         hash_values(&values, array.len(), &mut hashes);
         let rows: Vec<u32> = (0..array.len() as u32).collect();
         table.lookup_or_insert(&hashes, &values, &rows, &mut slots).unwrap();
@@ -101,8 +102,9 @@ fn a_null_after_plain_keys_is_a_key_of_its_own() {
 fn keys_that_are_read_together_may_be_longer_than_two_gibibytes() {
     // So many are too much for a test. What counts is that their offsets have 64 bits.
     let array: ArrayRef = Arc::new(StringArray::from(vec!["a", "b"]));
-    let (keys, mut table, mut slots) =
-        ([Values::for_key(&array).unwrap()], KeyTable::new(&[Form::Bytes], 0), Vec::new());
+    let keys = [Values::for_key(&array).unwrap()];
+    let mut table = KeyTable::new(&[Form::Bytes], 0);
+    let mut slots = Vec::new();
     table.lookup_or_insert(&[1, 2], &keys, &[0, 1], &mut slots).unwrap();
     for values in [table.values(0), table.gather(0, &slots), keys[0].take(&[0, 1]).unwrap()] {
         let Data::Bytes(BytesArray::LargeBinary(found)) = values.data else { panic!("short offsets") };

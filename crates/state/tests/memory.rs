@@ -110,7 +110,8 @@ proptest! {
     ) {
         let counted = Counted::new(i64::MAX);
         let memory: Memory = Arc::clone(&counted) as Memory;
-        let (mut pages, mut snapshots) = (Pages::<u64>::new(), Vec::new());
+        let mut pages = Pages::<u64>::new();
+        let mut snapshots = Vec::new();
         for step in steps {
             match step {
                 Step::Write(slot) if !pages.is_empty() => *pages.get_mut(slot.index(pages.len()) as u32) += 1,
@@ -153,7 +154,8 @@ impl Table {
             Arc::new(StringArray::from_iter_values(numbers.clone().map(|number| format!("n{number}"))));
         let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(numbers));
         let keys = [Values::for_key(&numbers).unwrap(), Values::for_key(&names).unwrap()];
-        let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut slots = Vec::new();
         hash_values(&keys, numbers.len(), &mut hashes);
         let rows: Vec<u32> = (0..numbers.len() as u32).collect();
         self.keys.lookup_or_insert(&hashes, &keys, &rows, &mut slots).unwrap();

@@ -74,7 +74,8 @@ fn runs(first: u64, hashes: u64) -> Vec<Rows> {
 fn the_newest_row_of_every_key_comes_in_the_order_of_hashes() {
     let directory = tempfile::tempdir().unwrap();
     let store = LocalDirectory::new(directory.path());
-    let (low, high) = (runs(0, 50_000), runs(1 << 63, 20_000));
+    let low = runs(0, 50_000);
+    let high = runs(1 << 63, 20_000);
     let parts = [part(&store, "high", &high), part(&store, "low", &low)];
     let merged: Rows = low.into_iter().chain(high).flatten().collect();
     let expected: Vec<_> = merged.iter().map(|(key, value)| (*key, *value)).collect();
@@ -116,8 +117,8 @@ fn long_rows_come_in_batches_of_bounded_size_even_those_of_one_hash() {
         let texts = batch.column(3).as_string::<i32>();
         let bytes: usize = texts.iter().map(|text| text.unwrap().len()).sum();
         assert!(bytes <= (2 << 20) + LENGTH, "a batch of {} rows has {bytes} bytes", batch.num_rows());
-        let (hashes, keys) =
-            (batch.column(0).as_primitive::<UInt64Type>(), batch.column(1).as_primitive::<Int64Type>());
+        let hashes = batch.column(0).as_primitive::<UInt64Type>();
+        let keys = batch.column(1).as_primitive::<Int64Type>();
         let values = batch.column(2).as_primitive::<Int64Type>();
         found.extend((0..batch.num_rows()).map(|row| ((hashes.value(row), keys.value(row)), values.value(row))));
     }
@@ -165,7 +166,8 @@ fn a_projection_still_replaces_by_the_columns_that_it_leaves_out() {
 #[test]
 fn shared_files_lie_beside_the_snapshots_and_names_lead_nowhere_else() {
     let job = tempfile::tempdir().unwrap();
-    let (one, two) = (LocalDirectory::new(job.path().join("chk-1")), LocalDirectory::new(job.path().join("chk-2")));
+    let one = LocalDirectory::new(job.path().join("chk-1"));
+    let two = LocalDirectory::new(job.path().join("chk-2"));
     let shared = part(&one, "../shared/chk-1+s", &runs(0, 10));
     assert_eq!(shared.files[0].path, "../shared/chk-1+s-0-t.state.arrow");
     assert!(job.path().join("shared/chk-1+s-0-t.state.arrow").is_file());

@@ -57,7 +57,8 @@ impl Table {
 
     /// Adds `by` to these keys' counts.
     fn add(&mut self, numbers: &[i64], by: i64) {
-        let ((values, hashes), mut slots) = (Self::columns(numbers), Vec::new());
+        let (values, hashes) = Self::columns(numbers);
+        let mut slots = Vec::new();
         let rows: Vec<u32> = (0..numbers.len() as u32).collect();
         self.keys.lookup_or_insert(&hashes, &values, &rows, &mut slots).unwrap();
         self.keys.mark(&slots);
@@ -168,7 +169,8 @@ impl Job {
             for state in StateReader::open(self.store().as_ref(), part, range, &uncounted()).unwrap() {
                 let batch = state.unwrap().rows;
                 let numbers = batch.column(1).as_primitive::<Int64Type>();
-                let (texts, counts) = (batch.column(2).as_string::<i32>(), batch.column(3).as_primitive::<Int64Type>());
+                let texts = batch.column(2).as_string::<i32>();
+                let counts = batch.column(3).as_primitive::<Int64Type>();
                 for row in 0..batch.num_rows() {
                     assert_eq!(texts.value(row), text(numbers.value(row)));
                     assert_eq!(rows.insert(numbers.value(row), counts.value(row)), None, "a row twice");
@@ -214,7 +216,8 @@ proptest! {
 
     #[test]
     fn any_sequence_of_checkpoints_amounts_to_the_state(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut table, mut job) = (Table::new(), Job::new());
+        let mut table = Table::new();
+        let mut job = Job::new();
         table.add(&(0..100).collect::<Vec<_>>(), 1);
         for step in steps {
             match step {
@@ -248,7 +251,8 @@ proptest! {
 
 #[test]
 fn what_a_checkpoint_writes_follows_what_has_changed() {
-    let (mut table, mut job) = (Table::new(), Job::new());
+    let mut table = Table::new();
+    let mut job = Job::new();
     table.add(&(0..20_000).collect::<Vec<_>>(), 1);
     let whole = job.checkpoint(&mut table, true);
     assert_eq!((rows(&whole.written), whole.written.len()), (20_000, 1));
@@ -265,7 +269,8 @@ fn what_a_checkpoint_writes_follows_what_has_changed() {
 
 #[test]
 fn what_an_aborted_checkpoint_or_a_savepoint_froze_is_in_the_next_checkpoint() {
-    let (mut table, mut job) = (Table::new(), Job::new());
+    let mut table = Table::new();
+    let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
     job.checkpoint(&mut table, true);
     table.add(&[1, 2], 1);
@@ -281,10 +286,13 @@ fn what_an_aborted_checkpoint_or_a_savepoint_froze_is_in_the_next_checkpoint() {
 
 #[test]
 fn runs_are_merged_and_the_table_is_written_whole_within_the_bounds() {
-    let (mut table, mut job) = (Table::new(), Job::new());
+    let mut table = Table::new();
+    let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
     job.checkpoint(&mut table, true);
-    let (mut written, mut most, mut whole) = (0, 0, 0);
+    let mut written = 0;
+    let mut most = 0;
+    let mut whole = 0;
     let checkpoints = 300;
     for number in 0..checkpoints {
         let changed: Vec<i64> = (0..10).map(|change| (number * 10 + change) * 7 % 1_000).collect();
@@ -305,7 +313,8 @@ fn runs_are_merged_and_the_table_is_written_whole_within_the_bounds() {
 
 #[test]
 fn merged_runs_of_long_rows_have_blocks_of_bounded_size() {
-    let (mut table, mut job) = (Table::new(), Job::new());
+    let mut table = Table::new();
+    let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
     job.checkpoint(&mut table, true);
     for run in 0..FAN_OUT as i64 {
@@ -321,13 +330,15 @@ fn merged_runs_of_long_rows_have_blocks_of_bounded_size() {
 
 #[test]
 fn a_checkpoint_that_is_given_up_leaves_no_file() {
-    let (mut table, mut job) = (Table::new(), Job::new());
+    let mut table = Table::new();
+    let mut job = Job::new();
     table.add(&(0..1_000).collect::<Vec<_>>(), 1);
     job.checkpoint(&mut table, true);
     table.add(&[1], 1);
     let frozen = vec![table.freeze(job.since()), table.freeze(Since::SameAsLast)];
     job.number += 1;
-    let (store, prefix) = (job.store(), shared_path(&job.id(), "x"));
+    let store = job.store();
+    let prefix = shared_path(&job.id(), "x");
     // The second table has the name of the first, so that its file is there already.
     let error = write_increment(frozen, job.base.as_ref().unwrap(), store.as_ref(), &prefix, &|| true).unwrap_err();
     assert_eq!(error.code, Code::AlreadyExists);

@@ -40,7 +40,8 @@ fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i
     let numbers: ArrayRef = Arc::new(rows.iter().map(|((number, _), _)| *number).collect::<Int64Array>());
     let texts: ArrayRef = Arc::new(rows.iter().map(|((_, text), _)| text.clone()).collect::<StringArray>());
     let keys = [Values::for_key(&numbers).unwrap(), Values::for_key(&texts).unwrap()];
-    let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut slots = Vec::new();
     hash_values(&keys, rows.len(), &mut hashes);
     let mut table = KeyTable::new(&[Form::Word, Form::Bytes], 0);
     let all: Vec<u32> = (0..rows.len() as u32).collect();
@@ -50,7 +51,8 @@ fn table_of<'a>(rows: impl IntoIterator<Item = (&'a (i64, Option<String>), &'a i
     for (slot, (_, count)) in slots.iter().zip(&rows) {
         *counts.get_mut(*slot) = **count;
     }
-    let (frozen, counts) = (Arc::new(vec![table.freeze(Since::Start, &uncounted())]), counts.freeze(&uncounted()));
+    let frozen = Arc::new(vec![table.freeze(Since::Start, &uncounted())]);
+    let counts = counts.freeze(&uncounted());
     FrozenTable::of_keys("counts", &frozen)
         .with_column(
             Field::new("number", DataType::Int64, false),
@@ -282,7 +284,8 @@ fn a_missing_or_short_file_is_named() {
 #[test]
 fn a_snapshot_can_be_moved() {
     let directory = tempfile::tempdir().unwrap();
-    let (from, to) = (directory.path().join("a/b/sp-1"), directory.path().join("moved"));
+    let from = directory.path().join("a/b/sp-1");
+    let to = directory.path().join("moved");
     let store = LocalDirectory::new(&from);
     let rows = sample(50);
     publish_manifest(&store, &manifest(write(&store, &rows, 2), "n")).unwrap();
@@ -432,7 +435,8 @@ fn the_manifest_goes_to_whoever_is_first() {
 #[test]
 fn what_is_published_outlives_a_crash_that_has_left_it_a_second_name() {
     let directory = tempfile::tempdir().unwrap();
-    let (store, ours) = (LocalDirectory::new(directory.path()), manifest(Vec::new(), "ours"));
+    let store = LocalDirectory::new(directory.path());
+    let ours = manifest(Vec::new(), "ours");
     publish_manifest(&store, &ours).unwrap();
     // In a container, the next process has the id of the one that died.
     let left = directory.path().join(format!(".{MANIFEST}.{}.tmp", std::process::id()));

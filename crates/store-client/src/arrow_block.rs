@@ -83,7 +83,8 @@ pub fn encode_batch(batch: &RecordBatch, max_event_time_ms: Option<i64>) -> Resu
             .with_hint(format!("Slice the batch: blocks hold at most {MAX_BLOCK_BYTES} bytes.")));
     }
     let payload = Bytes::from(out);
-    let (rows, crc) = (batch.num_rows() as u32, crc32c::crc32c(&payload));
+    let rows = batch.num_rows() as u32;
+    let crc = crc32c::crc32c(&payload);
     Ok(RecordBlock::from_checked_parts(RecordFormat::Arrow, rows, max_event_time_ms, crc, payload))
 }
 
@@ -99,7 +100,8 @@ pub fn decode_batch(block: &RecordBlock, schema: &SchemaRef, projection: Option<
     let message = arrow_ipc::root_as_message(metadata).map_err(|error| malformed(error.to_string()))?;
     let batch = message.header_as_record_batch().ok_or_else(|| malformed("the message is not a record batch"))?;
     let body = Buffer::from(block.payload().slice(body..));
-    let (dictionaries, version) = (HashMap::new(), message.version());
+    let dictionaries = HashMap::new();
+    let version = message.version();
     let decode = || {
         let schema = SchemaRef::clone(schema);
         arrow_ipc::reader::read_record_batch(&body, batch, schema, &dictionaries, projection, &version)
@@ -130,7 +132,8 @@ pub(crate) fn row_count(payload: &Bytes) -> Result<u32> {
     }
     let body_len = (payload.len() - body) as u64;
     let within = |buffer: &arrow_ipc::Buffer| {
-        let (start, len) = (u64::try_from(buffer.offset()), u64::try_from(buffer.length()));
+        let start = u64::try_from(buffer.offset());
+        let len = u64::try_from(buffer.length());
         matches!((start, len), (Ok(start), Ok(len)) if start.checked_add(len).is_some_and(|end| end <= body_len))
     };
     if batch.buffers().is_some_and(|buffers| !buffers.iter().all(within)) {

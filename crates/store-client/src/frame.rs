@@ -244,7 +244,8 @@ impl FrameHeader {
             }),
         };
         // Records of a transaction have a producer; a marker has neither producer nor records.
-        let (records, payload_len) = (u32_at(fixed, 32), u32_at(fixed, 16));
+        let records = u32_at(fixed, 32);
+        let payload_len = u32_at(fixed, 16);
         let is_possible = match marker {
             Some(_) => records == 0 && payload_len == 0 && producer.is_none(),
             None => records > 0 && (producer.is_some() || transaction.is_none()),

@@ -127,7 +127,9 @@ impl ResumableProducer {
             self.begin().await?;
         }
         let Some(live) = &self.open else { return Ok(()) };
-        let (client, stream, id) = (&self.client, &self.stream, live.id().clone());
+        let client = &self.client;
+        let stream = &self.stream;
+        let id = live.id().clone();
         let ends = self.producer.flush().await?;
         patiently(stream, || client.prepare_transaction(stream, &id, &ends, Some(position))).await?;
         patiently(stream, || client.commit_transactions(stream, std::slice::from_ref(&id))).await?;

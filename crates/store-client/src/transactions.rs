@@ -45,7 +45,8 @@ impl StoreClient {
         ends: &StreamCut,
         mark: Option<u64>,
     ) -> Result<()> {
-        let (stream, id) = (stream.to_string(), id.to_string());
+        let stream = stream.to_string();
+        let id = id.to_string();
         let request = pb::PrepareTransactionRequest { stream, id, ends: cut_to_pb(ends), mark };
         call(self.streams().prepare_transaction(request)).await.map(drop)
     }
@@ -126,7 +127,9 @@ impl LiveTransaction {
     /// As [`StoreClient::begin_transaction`].
     pub async fn begin(client: &StoreClient, stream: &StreamName, spec: &TransactionSpec) -> Result<Self> {
         let info = client.begin_transaction(stream, spec).await?;
-        let (client, stream, id) = (client.clone(), stream.clone(), spec.id.clone());
+        let client = client.clone();
+        let stream = stream.clone();
+        let id = spec.id.clone();
         // Two renewals may get lost before the lease runs out.
         let pause = Duration::from_millis(spec.lease_ms / 4);
         let renewal = tokio::spawn(async move {

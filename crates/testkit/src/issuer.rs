@@ -24,7 +24,8 @@ impl Signer {
     /// # Errors
     /// If there are no random numbers.
     pub fn new(id: &str) -> io::Result<Self> {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let drawn = EcdsaKeyPair::generate_pkcs8(algorithm, &random).ok();
         let key = drawn.and_then(|drawn| EcdsaKeyPair::from_pkcs8(algorithm, drawn.as_ref(), &random).ok());
         Ok(Self { id: id.to_owned(), key: key.ok_or_else(|| io::Error::other("could not draw a key"))? })
@@ -33,7 +34,8 @@ impl Signer {
     /// The JSON Web Key Set of it alone.
     pub fn keys(&self) -> Value {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
-        let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+        let x = URL_SAFE_NO_PAD.encode(x);
+        let y = URL_SAFE_NO_PAD.encode(y);
         json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": self.id, "x": x, "y": y }] })
     }
 
@@ -65,7 +67,8 @@ impl Issuer {
     pub fn start(signer: &Signer) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let keys = Arc::new(Mutex::new(signer.keys()));
-        let (shown, address) = (Arc::downgrade(&keys), listener.local_addr()?);
+        let shown = Arc::downgrade(&keys);
+        let address = listener.local_addr()?;
         std::thread::spawn(move || serve(&listener, &shown));
         Ok(Self { address, keys: Some(keys) })
     }

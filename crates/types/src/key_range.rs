@@ -35,7 +35,8 @@ impl KeyRange {
     /// # Errors
     /// `INVALID_ARGUMENT` if `index` is not below `parallelism`.
     pub fn of_subtask(index: SubtaskIndex, parallelism: Parallelism) -> Result<Self> {
-        let (i, p) = (u128::from(index.0), u128::from(parallelism.get()));
+        let i = u128::from(index.0);
+        let p = u128::from(parallelism.get());
         if i >= p {
             return Err(Error::invalid(format!("subtask {index} of {parallelism} does not exist")));
         }

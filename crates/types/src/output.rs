@@ -157,7 +157,8 @@ impl CommittedSink {
             // A place that makes no sense fails the sink before it writes anything.
             let place = table.kind.output(table).ok()??;
             let chain = chains.iter().find(|chain| chain.operators.contains(&operator.id))?;
-            let (uid, table) = (operator.uid.clone()?, table.clone());
+            let uid = operator.uid.clone()?;
+            let table = table.clone();
             Some(Self { uid, table, place, chain: chain.id, parallelism: chain.parallelism })
         };
         graph.operators.iter().filter_map(sink).collect()

@@ -430,7 +430,8 @@ mod tests {
 
     #[test]
     fn a_state_file_names_the_subtask_that_wrote_it() {
-        let (chain, index) = (ChainId(7), SubtaskIndex(12));
+        let chain = ChainId(7);
+        let index = SubtaskIndex(12);
         let subtask = SubtaskId { job: JobId::new("job-1").unwrap(), chain, index, attempt: Attempt(3) };
         let own = format!("{}-groups.state.arrow", state_file_prefix(&subtask, 2));
         let shared = shared_path(&SnapshotId::new("chk-job-1-4").unwrap(), &own);

@@ -42,7 +42,8 @@ impl StreamName {
     /// # Errors
     /// `INVALID_ARGUMENT` if either part is not a valid name.
     pub fn new(scope: impl Into<String>, stream: impl Into<String>) -> Result<Self> {
-        let (scope, stream) = (scope.into(), stream.into());
+        let scope = scope.into();
+        let stream = stream.into();
         check_name("scope name", &scope)?;
         check_name("stream name", &stream)?;
         Ok(Self { scope, stream })

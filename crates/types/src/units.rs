@@ -63,7 +63,8 @@ fn duration_ns(text: &str) -> Result<u128> {
         return Err(clock(text));
     }
     let mut rest = trimmed;
-    let (mut sum, mut last) = (0_u128, u128::MAX);
+    let mut sum = 0_u128;
+    let mut last = u128::MAX;
     loop {
         let (number, unit, behind) = term(rest).ok_or_else(|| no_duration(text))?;
         if unit.is_empty() {

@@ -26,7 +26,8 @@ pub(super) struct Disk {
 impl Disk {
     /// Makes one in `directory` that anybody may write to; none, if this machine has no loop devices.
     pub(super) fn make(directory: &Path, name: &str) -> Option<Self> {
-        let (image, path) = (directory.join(format!("{name}.disk")), directory.join(format!("{name}-disk")));
+        let image = directory.join(format!("{name}.disk"));
+        let path = directory.join(format!("{name}-disk"));
         File::create(&image).and_then(|file| file.set_len(SIZE)).expect("a sparse file");
         std::fs::create_dir(&path).expect("a directory");
         // What a crash of the machine would do is not tried here, so that there need be no journal.
@@ -49,7 +50,8 @@ impl Disk {
     fn fill(&self) {
         let ballast = self.path.join(BALLAST);
         let ballast = File::options().create(true).truncate(false).write(true).open(ballast).expect("a file");
-        let (mut at, mut size) = (0, SIZE);
+        let mut at = 0;
+        let mut size = SIZE;
         while size > 512 {
             match fallocate(&ballast, FallocateFlags::empty(), at, size) {
                 Ok(()) => at += size,

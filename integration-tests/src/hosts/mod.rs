@@ -192,7 +192,8 @@ impl Hosts {
     }
 
     async fn start_client(&mut self) {
-        let (snapshots, files) = (self.snapshots(), self.dir.path().join("files"));
+        let snapshots = self.snapshots();
+        let files = self.dir.path().join("files");
         // A host needs a process; an idle store that nobody knows is a small one.
         let command =
             ["weir-store", "--data-dir", "/tmp/idle", "--listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];

@@ -66,7 +66,8 @@ pub(crate) struct Decisions {
 impl Clients {
     /// Starts them; `jobs` may be rescaled.
     pub(crate) async fn start(hosts: &Hosts, seed: u64, jobs: Vec<String>) -> Self {
-        let (stop, history) = (Arc::new(AtomicBool::new(false)), Recorder::default());
+        let stop = Arc::new(AtomicBool::new(false));
+        let history = Recorder::default();
         let shared = Shared { stop: Arc::clone(&stop), history: history.clone(), savepoints: Arc::default() };
         let client = |name: &str, number: u64| Client::of(hosts.api(), name, seed.wrapping_mul(31) + number);
         let script = kept_script();

@@ -124,8 +124,9 @@ impl Fault {
     pub(crate) async fn choose(kind: Kind, hosts: &Hosts, others: &[Fault], random: &mut Random) -> Option<Self> {
         let is_hit = |name: &String| others.iter().any(|fault| fault.hosts.contains(name));
         let of = |names: &[String]| -> Vec<String> { names.iter().filter(|name| !is_hit(name)).cloned().collect() };
-        let (all, jobmanagers, task_managers) =
-            (of(&hosts.names()), of(hosts.jobmanagers()), of(hosts.task_managers()));
+        let all = of(&hosts.names());
+        let jobmanagers = of(hosts.jobmanagers());
+        let task_managers = of(hosts.task_managers());
         let mut one_of = |names: &[String]| (!names.is_empty()).then(|| random.one_of(names).clone());
         let hit = match kind {
             Kind::FullDisk => {

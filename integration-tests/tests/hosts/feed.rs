@@ -50,9 +50,11 @@ impl Feed {
         let path = hosts.write(FILE, "");
         let append = ["stream", "append", STREAM, &path, "--producer", "feed", "--follow", "--create", PARTITIONS];
         hosts.add_program(PRODUCER, &[&append[..], &["--key", "sensor"]].concat()).await;
-        let (written, ends) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let written = Arc::new(AtomicU64::new(0));
+        let ends = Arc::new(AtomicBool::new(false));
         let mut file = File::options().append(true).open(hosts.file(FILE)).expect("one's own file");
-        let (count, stop) = (Arc::clone(&written), Arc::clone(&ends));
+        let count = Arc::clone(&written);
+        let stop = Arc::clone(&ends);
         let writer = tokio::spawn(async move {
             let mut ticks = tokio::time::interval(INTERVAL);
             while !stop.load(Ordering::SeqCst) {

@@ -114,7 +114,8 @@ async fn rows_from_kafka_are_in_kafka_once_whichever_host_is_lost_in_a_transacti
     let is_stopped = async || hosts.weir(&["stop", "--drain", &totals.job]).await.code == 0;
     until("the job is stopped", is_stopped).await;
     totals.topics.nothing_undecided().await;
-    let (written, expected) = (totals.topics.read("out").await, tumble(&totals.rows, "sensor", "at", "reading", 1000));
+    let written = totals.topics.read("out").await;
+    let expected = tumble(&totals.rows, "sensor", "at", "reading", 1000);
     assert_eq!(written.len(), expected.len(), "each window once");
     assert_eq!(fold(&written, "sensor"), expected);
 }

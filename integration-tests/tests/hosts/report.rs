@@ -24,7 +24,9 @@ pub(crate) fn page(outcome: &Outcome) -> String {
     let faults: u64 = injector.injected().values().sum();
     let all = injector.recoveries(None);
     let (median, worst) = median_and_worst(&all);
-    let (kinds, rounds, minutes) = (injector.injected().len(), all.len(), lasted.as_secs_f64() / 60.0);
+    let kinds = injector.injected().len();
+    let rounds = all.len();
+    let minutes = lasted.as_secs_f64() / 60.0;
     let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let state_mib = STATE_MEMORY_BYTES >> 20;
     let largest_mib = verdict.largest_snapshot_bytes >> 20;

@@ -222,8 +222,8 @@ fn eighths(count: u64, written: &[Vec<Value>]) -> u64 {
 fn podiums(count: u64, written: &[Vec<Value>]) -> u64 {
     let mut groups: BTreeMap<(String, u64), Vec<(i64, u64)>> = BTreeMap::new();
     for row in chunks(count).flatten() {
-        let (sensor, reading) =
-            (row["sensor"].as_str().expect("a sensor"), row["reading"].as_i64().expect("a reading"));
+        let sensor = row["sensor"].as_str().expect("a sensor");
+        let reading = row["reading"].as_i64().expect("a reading");
         groups.entry((sensor.to_owned(), id(&row) / 1000)).or_default().push((-reading, id(&row)));
     }
     let key = ["sensor", "thousand", "place"];

@@ -57,7 +57,8 @@ async fn as_member(channel: Channel, raft: Option<&'static [u8]>) -> Result<(), 
 }
 
 async fn registers_as_tm_7(channel: Channel) -> Result<(), Code> {
-    let (task_manager_id, data_address) = ("tm-7".to_owned(), "127.0.0.1:1".to_owned());
+    let task_manager_id = "tm-7".to_owned();
+    let data_address = "127.0.0.1:1".to_owned();
     let register = control::Register { task_manager_id, data_address, slots: 1, ..control::Register::default() };
     let message =
         control::TaskManagerMessage { message: Some(control::task_manager_message::Message::Register(register)) };
@@ -78,9 +79,11 @@ async fn a_certificate_is_good_for_its_own_name_and_no_other() {
     // Or this process would be an admin, who may speak as any node.
     let cluster = Cluster::start_secured(&binary_path(""), 1, 1, &["security.trust_local_users=false"]);
     let layout = cluster.certificates();
-    let (jobmanager, store, exchange) =
-        (cluster.address("jobmanager"), cluster.address("store"), cluster.exchange_address("tm-1"));
-    let (denied, unknown) = (Err(Code::PermissionDenied), Err(Code::Unauthenticated));
+    let jobmanager = cluster.address("jobmanager");
+    let store = cluster.address("store");
+    let exchange = cluster.exchange_address("tm-1");
+    let denied = Err(Code::PermissionDenied);
+    let unknown = Err(Code::Unauthenticated);
     // As member 7, as TaskManager tm-7, as some JobManager, as some TaskManager.
     let callers = [
         (credentials(&layout, "jobmanager/7"), [Ok(()), denied, Ok(()), denied]),
@@ -130,7 +133,8 @@ async fn the_ca_and_all_certificates_are_replaced_under_a_running_job() {
     let job = submit(&cluster, &exact_script("100 ms"), &["-p", "2"]);
     has_read(&cluster, &job, 2000).await;
 
-    let (old, new) = (cluster.certificates(), Layout(cluster.path("new").into()));
+    let old = cluster.certificates();
+    let new = Layout(cluster.path("new").into());
     let names = ["store", "jobmanager/1", "taskmanager/tm-1", "taskmanager/tm-2"];
     cluster.weir_json(&[&["certificates", &cluster.path("new")], &names[..]].concat());
     let text = |path: &Path| std::fs::read_to_string(path).expect("a file");

@@ -36,7 +36,8 @@ pub(super) struct Keys {
 impl Keys {
     /// As the files have them now.
     pub(super) fn read(config: &AccessConfig) -> Result<Self> {
-        let (admin_token_file, keys_file) = (config.admin_token_file.clone(), config.oidc.keys_file.clone());
+        let admin_token_file = config.admin_token_file.clone();
+        let keys_file = config.oidc.keys_file.clone();
         let admin = admin_token_file.as_deref().map(tokens::hash_of_file).transpose()?;
         let mut issuer = config.oidc.issuer()?;
         if let (Some(issuer), Some(file)) = (&mut issuer, &keys_file) {
@@ -57,7 +58,8 @@ impl Keys {
     /// Looks for changes, and tells of them; never ends.
     pub(super) async fn keep_fresh(&self, changed: impl Fn()) {
         loop {
-            let (file, before) = (self.admin_token_file.clone(), self.keyring());
+            let file = self.admin_token_file.clone();
+            let before = self.keyring();
             // Who removes the file means that its token counts no more.
             let admin = blocking(move || file.as_deref().map(tokens::hash_of_file).transpose()).await;
             if self.change(|keyring| keyring.admin = admin.unwrap_or_default()) {

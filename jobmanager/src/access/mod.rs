@@ -173,7 +173,8 @@ impl Authorizer {
         if !call_context.caller.is_checked() {
             return act.await;
         }
-        let (authorizer, call_context) = (self.clone(), call_context.clone());
+        let authorizer = self.clone();
+        let call_context = call_context.clone();
         let audited = tokio::spawn(async move {
             let begun = call_context.record(&subject, Outcome::Begun, "");
             authorizer.change(AccessChange::Record(begun.clone())).await?;

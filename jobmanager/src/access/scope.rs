@@ -43,7 +43,8 @@ impl AccessScope {
         if !self.is_bounded()? {
             return Ok(());
         }
-        let (bounds, path) = (self.bounds.clone(), PathBuf::from(location::path(directory)?));
+        let bounds = self.bounds.clone();
+        let path = PathBuf::from(location::path(directory)?);
         *directory = blocking(move || bounds.resolve_with_files(&path)).await?.display().to_string();
         Ok(())
     }
@@ -130,7 +131,8 @@ impl AccessScope {
     }
 
     fn check_stream(&self, stream: &StreamName) -> Result<()> {
-        let (role, namespace) = (Role::Developer, stream.scope());
+        let role = Role::Developer;
+        let namespace = stream.scope();
         if self.caller.rights.has(role, namespace) {
             return Ok(());
         }

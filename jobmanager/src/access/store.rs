@@ -39,7 +39,8 @@ impl Authorizer {
     /// The same; says whether the store knows it by now.
     pub(crate) async fn store_is_told(&self) -> bool {
         self.tell_store();
-        let (made, mut tried) = (*self.0.telling.made.borrow(), self.0.telling.tried.subscribe());
+        let made = *self.0.telling.made.borrow();
+        let mut tried = self.0.telling.tried.subscribe();
         let tried = tokio::time::timeout(PATIENCE, tried.wait_for(|(up_to, _)| *up_to >= made)).await;
         tried.is_ok_and(|tried| tried.is_ok_and(|tried| tried.1))
     }

@@ -311,7 +311,9 @@ mod tests {
         let told = |founders: &Founders| founders.known.borrow().clone();
         let joins = |directory, member| Founders::open(directory, Some(Origin::Joins(member))).unwrap();
         let first = Founders::open(first, Some(Origin::FoundsAlone(1))).unwrap();
-        let (second, joined, emptied) = (joins(second, 2), joins(joined, 3), joins(emptied, 3));
+        let second = joins(second, 2);
+        let joined = joins(joined, 3);
+        let emptied = joins(emptied, 3);
         for member in [&first, &second] {
             member.admit(3, &told(&joined)).unwrap();
             assert_eq!(member.admit(3, &told(&emptied)).unwrap_err().code, Code::FailedPrecondition);

@@ -173,7 +173,8 @@ async fn deliver(me: u64, book: AddressBook, to: NodeId, mut messages: mpsc::Rec
 }
 
 async fn deliver_some(me: u64, book: &AddressBook, to: NodeId, messages: &mut mpsc::Receiver<Bytes>) -> Result<()> {
-    let (mut known, mut founders) = (book.known.subscribe(), book.founders.known());
+    let mut known = book.known.subscribe();
+    let mut founders = book.founders.known();
     known.mark_changed();
     let address = book.address(to).ok_or_else(|| Error::unavailable("its address is not known"))?;
     let broken = |why: String| Error::unavailable(format!("lost member {to} at {address}")).with_detail(why);
@@ -403,7 +404,8 @@ mod tests {
     #[tokio::test]
     async fn a_member_that_has_moved_is_called_at_its_new_address() {
         let directory = tempfile::tempdir().unwrap();
-        let ((here, mut before), (there, mut after)) = (listening().await, listening().await);
+        let (here, mut before) = listening().await;
+        let (there, mut after) = listening().await;
         let (_streams, book) = streams(directory.path(), &here, None);
         assert!(matches!(before.recv().await, Some(Message::Addresses(_))));
         assert_eq!(before.recv().await, Some(Message::Raft(Bytes::from_static(b"first"))));

@@ -50,7 +50,8 @@ mod tests {
     #[tokio::test]
     async fn a_process_is_there_as_long_as_somebody_listens() {
         let port = Port::reserve().unwrap();
-        let (listener, address) = (port.listen().await.unwrap(), port.to_string());
+        let listener = port.listen().await.unwrap();
+        let address = port.to_string();
         let looking = tokio::spawn(async move { until_gone(&address, Some(Ipv4Addr::LOCALHOST.into())).await });
         for _ in 0..3 {
             // Whoever listens may greet, and may close connections that say nothing.

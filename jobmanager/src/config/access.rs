@@ -161,7 +161,8 @@ mod tests {
     #[test]
     fn an_issuer_needs_an_audience_and_keys_that_nobody_can_swap_on_their_way() {
         let config = |issuer: &str, audience: Option<&str>| {
-            let (issuer, audience) = (Some(issuer.to_owned()), audience.map(str::to_owned));
+            let issuer = Some(issuer.to_owned());
+            let audience = audience.map(str::to_owned);
             OidcConfig { issuer, audience, ..OidcConfig::default() }.issuer().is_ok()
         };
         assert!(config("https://issuer.invalid", Some("weir")) && config("http://127.0.0.1:1", Some("weir")));

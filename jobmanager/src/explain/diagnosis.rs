@@ -287,7 +287,8 @@ fn loads(timeline: &Timeline, names: &Names<'_>) -> Vec<String> {
     for (_, event) in timeline {
         let percent = |name| number(event, name).unwrap_or(0);
         let Some(subtask) = subtask_of(event) else { continue };
-        let (backpressured, busy) = (percent("backpressured_percent"), percent("busy_percent"));
+        let backpressured = percent("backpressured_percent");
+        let busy = percent("busy_percent");
         let who = || names.subtask(subtask);
         if backpressured >= BACKPRESSURED {
             hints.push(format!(

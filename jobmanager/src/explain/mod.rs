@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn where_a_job_ran_is_remembered_with_the_newest_address_and_within_bounds() {
-        let (a, b) = (JobId::new("a").unwrap(), JobId::new("b").unwrap());
+        let a = JobId::new("a").unwrap();
+        let b = JobId::new("b").unwrap();
         let mut hosts = Hosts::default();
         hosts.note(&a, &[placed("tm-1", "old"), placed("tm-2", "two"), placed("tm-2", "two")]);
         hosts.note(&b, &[placed("tm-3", "three")]);

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn time_runs_on_evenly_but_not_while_the_process_stands_still() {
         let mut clock = Clock::start(800);
-        let (begun, at) = (clock.now(), clock.read);
+        let begun = clock.now();
+        let at = clock.read;
         let later = |us: u64| at + Duration::from_micros(us);
         // Parts of a millisecond add up.
         for reading in 1..=10 {
@@ -91,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_process_is_no_silence_of_others() {
-        let (mut clock, mut liveness) = (Clock::start(800), Liveness::new(5_000));
+        let mut clock = Clock::start(800);
+        let mut liveness = Liveness::new(5_000);
         let other = TaskManagerId::new("tm-1").unwrap();
         liveness.watch(clock.now(), other.clone());
         let mut at = clock.read + Duration::from_secs(60);

@@ -75,7 +75,9 @@ impl Commits {
         if node.read(|machine| machine.0.clock.is_ahead_of(now)) {
             self.waiting.push_front((Command::ClocksSetBack, Then::Core(leader::Then::Nothing)));
         }
-        let (mut commands, mut follow, mut bytes) = (Vec::new(), VecDeque::new(), 0);
+        let mut commands = Vec::new();
+        let mut follow = VecDeque::new();
+        let mut bytes = 0;
         while commands.len() < GROUP_MAX
             && bytes < GROUP_BYTES_MAX
             && let Some((command, then)) = self.waiting.pop_front()

@@ -111,7 +111,8 @@ impl Leader {
 
     /// Begins what is done in the directories of snapshots: it counts only while these are there.
     fn begin_below_roots(&self, effect: Effect) {
-        let (store, roots) = (self.store.clone(), self.roots());
+        let store = self.store.clone();
+        let roots = self.roots();
         match effect {
             Effect::ReadSnapshot { record, attempt, placements, point } => self.decide(async move {
                 let read = prepare::read_snapshot(&store, &roots, &record, *point).await;
@@ -157,7 +158,8 @@ impl Leader {
                 });
             }
             Effect::Examine { job, entry, operator } => self.decide(async move {
-                let (snapshot, directory) = (entry.id.clone(), entry.directory.clone());
+                let snapshot = entry.id.clone();
+                let directory = entry.directory.clone();
                 let found = roots.within(&directory, storage::look_for_damage(*entry, operator)).await;
                 Decide::Examined { job, snapshot, found }
             }),
@@ -167,7 +169,8 @@ impl Leader {
 
     /// Begins what nobody waits for: the collector finds what it leaves.
     fn let_go(&self, effect: Effect) {
-        let (store, garbage) = (self.store.clone(), self.garbage.clone());
+        let store = self.store.clone();
+        let garbage = self.garbage.clone();
         tokio::spawn(async move {
             match effect {
                 Effect::ReleaseGroups(record, snapshot) => {
@@ -193,7 +196,8 @@ impl Leader {
     }
 
     fn draft(&self, record: JobRecord, entry: SnapshotEntry, contents: Contents) {
-        let (store, cluster) = (self.store.clone(), self.cluster.clone());
+        let store = self.store.clone();
+        let cluster = self.cluster.clone();
         self.work(async move {
             let draft = async {
                 sources::acknowledge_groups(&store, &record, entry.attempt, &entry.id, &contents.sources).await?;
@@ -218,7 +222,8 @@ impl Leader {
 
     fn publish(&mut self, job: JobId, snapshot: SnapshotId, directory: String, placements: Vec<Placement>) {
         let Some(manifest) = self.drafts.remove(&snapshot) else { return };
-        let (roots, node) = (self.roots(), self.node.clone());
+        let roots = self.roots();
+        let node = self.node.clone();
         self.decide(async move {
             let ready = async {
                 roots.check_usable(&directory).await?;

@@ -111,9 +111,12 @@ impl Leader {
         let stopper = Stopper::default();
         let stop = stopper.token();
         self.copying.insert(entry.id.clone(), stopper);
-        let (roots, node) = (self.roots(), self.node.clone());
+        let roots = self.roots();
+        let node = self.node.clone();
         self.work(async move {
-            let (job, snapshot, directory) = (entry.job.clone(), entry.id.clone(), entry.directory.clone());
+            let job = entry.job.clone();
+            let snapshot = entry.id.clone();
+            let directory = entry.directory.clone();
             let copied = async {
                 roots.take_into_use(&node, &directory).await?;
                 roots.within(&directory, import::copy(entry, origin, stop)).await

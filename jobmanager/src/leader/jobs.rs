@@ -112,7 +112,9 @@ impl Leader {
             Err(error) => return answer(to, Err(error)),
         };
         self.planning.insert(id.clone(), Submission::default());
-        let (planner, store, node) = (self.planner.clone(), self.store.clone(), self.node.clone());
+        let planner = self.planner.clone();
+        let store = self.store.clone();
+        let node = self.node.clone();
         let ended = self.ended_jobs();
         let snapshot = restore.as_ref().and_then(|(restore, _)| restore.record.snapshot.clone());
         self.work(async move {
@@ -142,7 +144,8 @@ impl Leader {
                 self.commit(Command::CreateJob(job), Then::Submitted(request, id, warnings, to));
             }
             Err(error) => {
-                let (code, detail) = (error.code, error.detail.as_deref());
+                let code = error.code;
+                let detail = error.detail.as_deref();
                 tracing::info!(%code, error = access::for_others(&error), detail, "rejected a script");
                 for waiting in self.planning.remove(&request).unwrap_or_default().waiting {
                     answer(waiting, Err(error.clone()));

@@ -285,7 +285,8 @@ impl Leader {
 
     /// Runs work beside the loop; what it returns comes back as an event, if there is anything to say.
     fn work<E: Into<Option<Event>> + Send>(&self, work: impl Future<Output = E> + Send + 'static) {
-        let (events, leadership) = (self.events.clone(), self.leadership.clone());
+        let events = self.events.clone();
+        let leadership = self.leadership.clone();
         tokio::spawn(async move {
             let event = tokio::select! {
                 event = work => event.into(),

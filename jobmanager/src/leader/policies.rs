@@ -22,14 +22,16 @@ impl Leader {
         }
         let checked = || -> Result<(RequestId, QuotaLevel, String, RetentionPolicy)> {
             let level = self.state(|state| state.find_level(&request.level))?;
-            let (id, by) = (request_id(&request.request_id)?, request.owner.clone());
+            let id = request_id(&request.request_id)?;
+            let by = request.owner.clone();
             let policy = checked_policy(request)?;
             self.reject_concurrent_change(&id, &level)?;
             Ok((id, level, by, policy))
         };
         match checked() {
             Ok((id, level, by, policy)) => {
-                let (request, policy) = (Some(id.clone()), Some(policy));
+                let request = Some(id.clone());
+                let policy = Some(policy);
                 let command = Command::SetPolicy { level: level.clone(), request, policy, by };
                 self.commit(command, Then::PolicySet(id, level, to));
             }
@@ -39,7 +41,8 @@ impl Leader {
 
     /// What a policy would say, and what it would delete at once.
     fn try_policy(&self, request: pb::SetPolicyRequest) -> Result<pb::Policy> {
-        let (level, set_by) = (self.state(|state| state.find_level(&request.level))?, request.owner.clone());
+        let level = self.state(|state| state.find_level(&request.level))?;
+        let set_by = request.owner.clone();
         let policy = checked_policy(request)?;
         Ok(self.state(|state| {
             let would_delete = state.would_delete(now(), &level, policy.clone());

@@ -46,8 +46,11 @@ impl Leader {
             Ok(None) => return answer(to, Err(Error::invalid("a restore plan requires a snapshot"))),
             Err(error) => return answer(to, Err(error)),
         };
-        let (planner, store, node) = (self.planner.clone(), self.store.clone(), self.node.clone());
-        let (ended, snapshot) = (self.ended_jobs(), restoring.0.record.snapshot.clone());
+        let planner = self.planner.clone();
+        let store = self.store.clone();
+        let node = self.node.clone();
+        let ended = self.ended_jobs();
+        let snapshot = restoring.0.record.snapshot.clone();
         self.work(async move {
             let plan = planning::plan_restore(&planner, &store, &node, (&request, &reach), restoring, &ended).await;
             let reply = plan.and_then(|plan| {

@@ -44,7 +44,8 @@ impl Leader {
 
     /// Gives up a snapshot because a user wants that.
     pub(super) fn cancel_snapshot(&mut self, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
-        let (snapshot, namespace) = (&wanted.snapshot, wanted.namespace.as_deref());
+        let snapshot = &wanted.snapshot;
+        let namespace = wanted.namespace.as_deref();
         let entry = match self.state(|state| state.find_snapshot(snapshot, namespace).cloned()) {
             Ok(entry) => entry,
             Err(_) if self.cancel_examination(snapshot) => {

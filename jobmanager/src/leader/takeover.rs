@@ -60,7 +60,9 @@ impl Leader {
             if node.read(|machine| machine.0.access.job_key.is_none()) {
                 propose(&node, &Command::Access(Box::new(AccessChange::UseJobKey(tokens::draw()?)))).await??;
             }
-            let (authorizer, store, leadership) = (authorizer.clone(), store.clone(), leadership.clone());
+            let authorizer = authorizer.clone();
+            let store = store.clone();
+            let leadership = leadership.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     () = leadership.requested() => {}
@@ -112,7 +114,8 @@ impl Leader {
 }
 
 fn core_config(config: &Config, checkpoint_root: String, savepoint_root: String) -> CoreConfig {
-    let (heartbeat, idle_interval_ms) = (config.heartbeat, config.snapshots.idle_interval_ms);
+    let heartbeat = config.heartbeat;
+    let idle_interval_ms = config.snapshots.idle_interval_ms;
     CoreConfig {
         heartbeat_interval_ms: heartbeat.interval_ms,
         heartbeat_timeout_ms: heartbeat.timeout_ms,

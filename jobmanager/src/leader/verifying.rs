@@ -21,7 +21,8 @@ pub(super) struct Verifying {
 
 impl Leader {
     pub(super) fn verify(&mut self, wanted: &pb::SnapshotRequest, to: Answer<pb::VerifySnapshotReply>) {
-        let (text, namespace) = (&wanted.snapshot, wanted.namespace.as_deref());
+        let text = &wanted.snapshot;
+        let namespace = wanted.namespace.as_deref();
         let snapshot = match self.state(|state| catalogue::find(state, text, namespace).map(|entry| entry.id.clone())) {
             Ok(snapshot) => snapshot,
             Err(error) => return answer(to, Err(error)),
@@ -34,7 +35,8 @@ impl Leader {
     pub(super) fn read_all(&self, entry: SnapshotEntry) {
         let roots = self.roots();
         self.work(async move {
-            let (snapshot, directory) = (entry.id.clone(), entry.directory.clone());
+            let snapshot = entry.id.clone();
+            let directory = entry.directory.clone();
             let report = roots.within(&directory, storage::verify(entry)).await.map(Box::new);
             Event::Verified { snapshot, report }
         });

@@ -54,7 +54,8 @@ impl Service {
         request: Request<pb::SubmitRequest>,
         asked: fn(Box<pb::SubmitRequest>, AccessScope, Answer<T>) -> Asked,
     ) -> Result<Response<T>, Status> {
-        let (authorizer, call_context) = (self.authorizer.clone(), CallContext::of(&request).map_err(status)?);
+        let authorizer = self.authorizer.clone();
+        let call_context = CallContext::of(&request).map_err(status)?;
         self.ask(request, move |request, answer| {
             let reach = authorizer.reach(&call_context, &request.namespace);
             asked(Box::new(request), reach, answer)
@@ -271,7 +272,8 @@ impl Client for Service {
         &self,
         request: Request<pb::AddMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        let ((call_context, request), members) = (visited(request)?, self.members.clone());
+        let (call_context, request) = visited(request)?;
+        let members = self.members.clone();
         reply(self.authorizer.pass(&call_context, request, |request| async move { members.add(request).await }).await)
     }
 
@@ -279,7 +281,8 @@ impl Client for Service {
         &self,
         request: Request<pb::RemoveMemberRequest>,
     ) -> Result<Response<pb::ListMembersReply>, Status> {
-        let ((call_context, request), members) = (visited(request)?, self.members.clone());
+        let (call_context, request) = visited(request)?;
+        let members = self.members.clone();
         reply(
             self.authorizer.pass(&call_context, request, |request| async move { members.remove(request).await }).await,
         )
@@ -336,7 +339,8 @@ impl Client for Service {
 fn parts(snapshots: Vec<pb::Snapshot>) -> impl Iterator<Item = pb::ListSnapshotsReply> {
     let mut rest = snapshots.into_iter();
     std::iter::from_fn(move || {
-        let (mut snapshots, mut bytes) = (Vec::new(), 0);
+        let mut snapshots = Vec::new();
+        let mut bytes = 0;
         while bytes < PART_BYTES
             && let Some(snapshot) = rest.next()
         {

@@ -120,7 +120,8 @@ mod tests {
     async fn nobody_is_found_who_has_gone_away() {
         let results = Results::default();
         let waiting = results.wait();
-        let (query, sink) = (waiting.query.clone(), results.find(&waiting.query).unwrap());
+        let query = waiting.query.clone();
+        let sink = results.find(&waiting.query).unwrap();
         drop(waiting);
         assert!(results.find(&query).is_err() && sink.is_closed());
     }

@@ -88,7 +88,8 @@ impl Statements {
             self.planner.plan(&submission, &self.authorizer.reach(&call_context, &submission.namespace)).await?;
         let changes = std::mem::take(&mut planned.changes);
         if !changes.is_empty() {
-            let (namespace, owner) = (submission.namespace.clone(), submission.owner.clone());
+            let namespace = submission.namespace.clone();
+            let owner = submission.owner.clone();
             let declare = Declare { request: Some(declares), namespace, owner, changes };
             self.declare(&call_context, declare).await?;
         }
@@ -166,9 +167,12 @@ impl Statements {
         waiting: Waiting,
         done: Option<Said>,
     ) -> Result<(pb::SubmitReply, Query)> {
-        let (leader, node, runtime) = (self.leader.clone(), self.node.clone(), Handle::current());
-        let (authorizer, to_leader, reach) =
-            (self.authorizer.clone(), leader.clone(), self.authorizer.reach(&call_context, &subject.namespace));
+        let leader = self.leader.clone();
+        let node = self.node.clone();
+        let runtime = Handle::current();
+        let authorizer = self.authorizer.clone();
+        let to_leader = leader.clone();
+        let reach = self.authorizer.reach(&call_context, &subject.namespace);
         let submitted = tokio::spawn(async move {
             let _kept = kept;
             let asked = move |answer| Event::Request(Asked::Submit(Box::new(submission), reach, answer));

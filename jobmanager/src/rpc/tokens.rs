@@ -32,7 +32,8 @@ pub(super) async fn create(
     if note.len() > NOTE_BYTES_MAX || note.chars().any(char::is_control) {
         return Err(Error::invalid(format!("the note of a token must be one line of at most {NOTE_BYTES_MAX} bytes")));
     }
-    let (hash, created_at) = (TokenHash::try_from(hash)?, now());
+    let hash = TokenHash::try_from(hash)?;
+    let created_at = now();
     let token = Token {
         user,
         rights: roles.try_into()?,

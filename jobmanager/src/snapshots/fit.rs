@@ -40,7 +40,8 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
     let types = &[false, true][..if has_chosen_types { 1 } else { 2 }];
     let has_same_sizes = anew.1.options.table_rows() == held.manifest.table_rows;
     let tried = usize::from(has_same_sizes || !anew.0.keeps_joins);
-    let (mut least, mut best) = (misfit(&anew.1), anew);
+    let mut least = misfit(&anew.1);
+    let mut best = anew;
     let earlier: Vec<_> =
         types.iter().flat_map(|legacy| joins.iter().map(|joins| (joins, *legacy))).skip(tried).collect();
     for (joins, has_legacy_types) in earlier {

@@ -135,7 +135,8 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
 /// Copies an admitted savepoint; what it holds. If that fails, or is stopped before the manifest is written, no manifest is
 /// there, and none can appear.
 pub(crate) async fn copy(entry: SnapshotEntry, origin: Origin, stop: Stop) -> Result<Contents> {
-    let (from, to) = (origin.directory, entry.directory.clone());
+    let from = origin.directory;
+    let to = entry.directory.clone();
     let nonce = entry.nonce.clone();
     let copied = blocking(move || {
         let source = Stoppable { store: open_store(&from)?, stop: stop.clone() };

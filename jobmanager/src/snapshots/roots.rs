@@ -193,9 +193,11 @@ mod tests {
     async fn a_directory_that_an_older_build_has_used_is_there_unless_it_is_empty() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().to_str().unwrap();
-        let (snapshot, nonce) = (SnapshotId::new("sp-a-1").unwrap(), Nonce("n".to_owned()));
+        let snapshot = SnapshotId::new("sp-a-1").unwrap();
+        let nonce = Nonce("n".to_owned());
         let directory = format!("{path}/savepoint-a-1");
-        let (job, taken_at) = (JobId::new("a").unwrap(), Millis(0));
+        let job = JobId::new("a").unwrap();
+        let taken_at = Millis(0);
         let cluster = ClusterId::new("far").unwrap();
         let origin =
             Origin { cluster, snapshot: snapshot.clone(), job: job.clone(), taken_at, directory: String::new() };

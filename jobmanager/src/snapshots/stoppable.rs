@@ -125,12 +125,14 @@ mod tests {
     fn whatever_goes_on_ends_with_the_first_reason_or_with_its_stopper() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("a"), "abc").unwrap();
-        let (first, second) = (Stopper::default(), Stopper::default());
+        let first = Stopper::default();
+        let second = Stopper::default();
         let open = |stopper: &Stopper| Stoppable {
             store: open_store(directory.path().to_str().unwrap()).unwrap(),
             stop: stopper.token(),
         };
-        let (store, other) = (open(&first), open(&second));
+        let store = open(&first);
+        let other = open(&second);
         let file = store.open("a").unwrap();
         assert_eq!(file.read(0, 3).unwrap(), b"abc");
         first.stop(Error::new(Code::Timeout, "late"));

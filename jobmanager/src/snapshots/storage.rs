@@ -90,7 +90,8 @@ pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placemen
     let new: Vec<WrittenFile> = new.map(written).collect();
     let each = new.len().div_ceil(LOOKS_MAX).max(FILES_PER_LOOK_MIN);
     let looks = new.chunks(each).map(|files| {
-        let (directory, files) = (directory.to_owned(), files.to_vec());
+        let directory = directory.to_owned();
+        let files = files.to_vec();
         blocking(move || first_missing(&directory, files))
     });
     let Some((file, found)) = futures::future::try_join_all(looks).await?.into_iter().flatten().next() else {
@@ -227,7 +228,9 @@ pub(crate) async fn look_for_damage(entry: SnapshotEntry, operator: Option<Opera
 
 /// Removes a snapshot: first its manifest, then its files. A directory that another snapshot has taken stays as it is.
 pub(crate) async fn remove(entry: &SnapshotEntry) -> Result<()> {
-    let (snapshot, directory, nonce) = (entry.id.clone(), entry.directory.clone(), entry.nonce.clone());
+    let snapshot = entry.id.clone();
+    let directory = entry.directory.clone();
+    let nonce = entry.nonce.clone();
     let checkpoint = entry.kind == SnapshotKind::Checkpoint;
     let failed = entry.failure.is_some();
     blocking(move || {

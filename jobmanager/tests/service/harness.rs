@@ -362,7 +362,8 @@ impl TaskManager {
     /// Declines a barrier for every subtask here.
     pub(crate) async fn decline(&self, deployment: &Deployment, trigger: &TriggerBarrier) {
         for subtask in self.subtasks(deployment) {
-            let (barrier, snapshot) = (trigger.barrier.id, trigger.barrier.snapshot.clone());
+            let barrier = trigger.barrier.id;
+            let snapshot = trigger.barrier.snapshot.clone();
             let error = Error::new(Code::Io, "the disk is slow today");
             let declined = SnapshotDeclined { subtask, barrier, snapshot, error };
             self.say(&FromTaskManager::SnapshotDeclined(declined)).await;

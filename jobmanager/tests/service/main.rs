@@ -44,7 +44,8 @@ async fn a_job_is_deployed_runs_takes_a_savepoint_and_stops() {
 
     let mut one = TaskManager::join(&jobmanager, "one", 1, vec![]).await;
     let mut two = TaskManager::join(&jobmanager, "two", 1, vec![]).await;
-    let (deployment, same) = (one.deployment().await, two.deployment().await);
+    let deployment = one.deployment().await;
+    let same = two.deployment().await;
     assert_eq!(deployment, same);
     assert_eq!(offsets(&deployment), at(0));
     assert!(deployment.restore.is_none());
@@ -54,7 +55,8 @@ async fn a_job_is_deployed_runs_takes_a_savepoint_and_stops() {
 
     let parent = cluster.path("kept");
     let asked = jobmanager.savepoint(&job, "request-1", Some(&parent));
-    let (barrier, same) = (one.trigger().await, two.trigger().await);
+    let barrier = one.trigger().await;
+    let same = two.trigger().await;
     assert_eq!(barrier, same);
     one.acknowledge(&deployment, &barrier).await;
     two.acknowledge(&deployment, &barrier).await;

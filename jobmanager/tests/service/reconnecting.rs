@@ -25,7 +25,8 @@ async fn a_task_manager_whose_connection_broke_comes_back_with_what_it_runs_and_
     let cluster = Cluster::new();
     let mut jobmanager = cluster.start().await;
     let port = Port::reserve().unwrap();
-    let (listener, address) = (port.listen().await.unwrap(), port.to_string());
+    let listener = port.listen().await.unwrap();
+    let address = port.to_string();
     let mut first = TaskManager::join_from(&address, &jobmanager, "tm", 1, vec![]).await;
     let (job, deployment) = jobmanager.run_on(&mut first, cluster.script("")).await;
 

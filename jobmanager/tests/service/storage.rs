@@ -20,7 +20,8 @@ async fn a_job_waits_for_storage_that_is_not_mounted_and_goes_on_from_its_snapsh
     jobmanager.stop().await;
 
     // The mount point is there, and nothing is mounted on it.
-    let (root, aside) = (cluster.path("data/savepoints"), cluster.path("aside"));
+    let root = cluster.path("data/savepoints");
+    let aside = cluster.path("aside");
     std::fs::rename(&root, &aside).unwrap();
     std::fs::create_dir(&root).unwrap();
     let mut jobmanager = cluster.start().await;

@@ -39,7 +39,8 @@ impl Streams {
     /// A store in this directory of the cluster's; where the last one was, if there was one.
     async fn open(cluster: &mut Cluster, directory: &str) -> Self {
         let port = cluster.store.get_or_insert_with(|| Port::reserve().unwrap());
-        let (listener, address) = (port.listen().await.unwrap(), port.to_string());
+        let listener = port.listen().await.unwrap();
+        let address = port.to_string();
         let shutdown = Shutdown::new();
         let stop = shutdown.clone();
         let config = StoreConfig::at(cluster.path(directory));

@@ -397,7 +397,8 @@ impl TryFrom<pb::AddSplits> for AddSplits {
 
     fn try_from(added: pb::AddSplits) -> Result<Self> {
         let pb::AddSplits { term, job, attempt, splits, held } = added;
-        let (job, splits) = (JobId::new(job)?, all(splits)?);
+        let job = JobId::new(job)?;
+        let splits = all(splits)?;
         Ok(Self { term: Term(term), job, attempt: Attempt(attempt), splits, are_held: held })
     }
 }

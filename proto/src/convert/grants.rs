@@ -65,7 +65,9 @@ mod tests {
 
     #[test]
     fn grants_survive_the_wire_and_one_without_its_subtask_is_refused() {
-        let (job, attempt, snapshot) = (JobId::new("j").unwrap(), Attempt(2), SnapshotId::new("sp-1").unwrap());
+        let job = JobId::new("j").unwrap();
+        let attempt = Attempt(2);
+        let snapshot = SnapshotId::new("sp-1").unwrap();
         let subtask = SubtaskId { job: job.clone(), chain: ChainId(3), index: SubtaskIndex(1), attempt };
         let request = GrantRequest { subtask: subtask.clone(), snapshot: snapshot.clone(), bytes: u64::MAX, needed: 3 };
         assert_eq!(GrantRequest::try_from(pb::GrantRequest::from(&request)).unwrap(), request);

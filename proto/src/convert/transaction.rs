@@ -26,7 +26,8 @@ pub fn spec_to_pb(stream: &StreamName, spec: &TransactionSpec) -> pb::Transactio
 /// `INVALID_ARGUMENT` for names that cannot be.
 pub fn spec_from_pb(spec: pb::TransactionSpec) -> Result<(StreamName, TransactionSpec)> {
     let pb::TransactionSpec { stream, id, producer, epoch, lease_ms } = spec;
-    let (id, producer) = (TransactionId::new(id)?, ProducerId::new(producer)?);
+    let id = TransactionId::new(id)?;
+    let producer = ProducerId::new(producer)?;
     Ok((stream.parse()?, TransactionSpec { id, producer, epoch: Epoch(epoch), lease_ms }))
 }
 

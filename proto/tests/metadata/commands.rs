@@ -200,7 +200,8 @@ proptest! {
         commands in prop::collection::vec(command(), 1..60),
         cut in 0usize..60,
     ) {
-        let (mut here, mut there) = (State::default(), State::default());
+        let mut here = State::default();
+        let mut there = State::default();
         for (index, command) in commands.into_iter().enumerate() {
             // Somebody sets the clock now and then.
             let now = Millis((index as u64 * 7) % 40);

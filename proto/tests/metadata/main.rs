@@ -98,7 +98,8 @@ fn start(number: u32, attempt: u32) -> Command {
         started_in: attempt.checked_sub(1).map(Attempt),
     };
     let splits = vec![SplitAssignment { uid: "src".into(), index: SubtaskIndex(0), position: split() }];
-    let (job, attempt) = (job(number), Attempt(attempt));
+    let job = job(number);
+    let attempt = Attempt(attempt);
     Command::StartAttempt(StartAttempt {
         job,
         attempt,

@@ -120,7 +120,8 @@ impl Drop for Flink {
 fn statements(script: &str) -> Result<Vec<String>> {
     let tokens = Tokenizer::new(&GenericDialect {}, script).with_unescape(false).tokenize();
     let tokens = tokens.map_err(|error| Error::new(Code::InvalidSql, error.to_string()))?;
-    let (mut all, mut open) = (vec![String::new()], 0_usize);
+    let mut all = vec![String::new()];
+    let mut open = 0_usize;
     for token in tokens {
         match &token {
             Token::SemiColon if open == 0 => {

@@ -65,7 +65,9 @@ pub(super) fn declare(statement: &str, tables: &Path, directory: &Path, way: sup
 
 /// The names of the columns between a declaration's parentheses.
 fn names(columns: &str) -> Vec<&str> {
-    let (mut names, mut depth, mut start) = (Vec::new(), 0, 0);
+    let mut names = Vec::new();
+    let mut depth = 0;
+    let mut start = 0;
     for (place, letter) in columns.char_indices() {
         match letter {
             '(' | '<' => depth += 1,
@@ -85,7 +87,8 @@ fn names(columns: &str) -> Vec<&str> {
 
 /// Every row comes right in the end; now and then it has other values before, or a row of a new `id` is there for a while.
 fn changes(rows: &[&str], noise: &mut Noise) -> String {
-    let (mut lines, mut waiting) = (String::new(), Vec::new());
+    let mut lines = String::new();
+    let mut waiting = Vec::new();
     let mut change = |before: &str, after: &str, op: char| {
         // Writing to a string cannot fail.
         let _ = writeln!(lines, "{{\"before\":{before},\"after\":{after},\"op\":\"{op}\"}}");

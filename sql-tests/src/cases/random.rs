@@ -22,7 +22,8 @@ pub fn rows(table: usize, seed: u64) -> String {
             0 => "null".to_owned(),
             _ => (noise.below(7) as i64 - 2).to_string(),
         };
-        let (one, other) = (number(), number());
+        let one = number();
+        let other = number();
         let text = match noise.below(6) {
             5 => "null".to_owned(),
             text => format!("\"{}\"", TEXTS[text]),

@@ -8,9 +8,11 @@ const COMPARISONS: [&str; 7] = ["=", "=", "=", "<>", "<", ">=", ">"];
 /// Joins of three to five relations, and how many columns they have.
 pub fn joins(seed: u64) -> (String, usize) {
     let mut writer = Writer::new(seed);
-    let (mut from, mut conditions) = (writer.relation(), Vec::new());
+    let mut from = writer.relation();
+    let mut conditions = Vec::new();
     // Behind a comma, ON cannot name what stands before it.
-    let (count, has_commas) = (2 + writer.noise.below(3), writer.noise.below(2) == 0);
+    let count = 2 + writer.noise.below(3);
+    let has_commas = writer.noise.below(2) == 0;
     for _ in 0..count {
         let before = writer.scope.len();
         let relation = writer.relation();
@@ -26,7 +28,8 @@ pub fn joins(seed: u64) -> (String, usize) {
     }
     conditions.extend((0..writer.noise.below(3)).map(|_| writer.filter(0)));
     let filter = if conditions.is_empty() { String::new() } else { format!(" WHERE {}", conditions.join(" AND ")) };
-    let (one, other) = (writer.column(0), writer.column(0));
+    let one = writer.column(0);
+    let other = writer.column(0);
     let inner = match writer.noise.below(3) {
         0 => format!("SELECT {one} AS k, SUM({other}) AS n FROM {from}{filter} GROUP BY {one}"),
         _ => format!("SELECT {one} AS k, {other} AS n FROM {from}{filter}"),
@@ -38,8 +41,10 @@ pub fn joins(seed: u64) -> (String, usize) {
 /// A query with subqueries, and how many columns it has.
 pub fn subqueries(seed: u64) -> (String, usize) {
     let mut writer = Writer::new(seed);
-    let (from, depth) = (writer.table(), 1 + writer.noise.below(2));
-    let (id, key) = (writer.scope[0][0].clone(), writer.scope[0][1].clone());
+    let from = writer.table();
+    let depth = 1 + writer.noise.below(2);
+    let id = writer.scope[0][0].clone();
+    let key = writer.scope[0][1].clone();
     match writer.noise.below(10) {
         0 | 1 => (format!("SELECT {id} FROM {from} WHERE {}", writer.asking(depth)), 1),
         2 => (format!("SELECT {id} FROM {from} WHERE {} OR {}", writer.asking(depth), writer.filter(0)), 1),
@@ -48,16 +53,20 @@ pub fn subqueries(seed: u64) -> (String, usize) {
         5 => (format!("SELECT {key}, SUM(CASE WHEN {} THEN {id} END) FROM {from} GROUP BY {key}", writer.asking(1)), 2),
         6 => {
             writer.scope[0] = [key.clone(), key.clone(), key.clone()];
-            let (value, having) = (writer.scalar(1), writer.asking(1));
+            let value = writer.scalar(1);
+            let having = writer.asking(1);
             (format!("SELECT {key}, COUNT(*), {value} FROM {from} GROUP BY {key} HAVING {having}"), 3)
         }
         7 => {
-            let (other, tie) = (writer.table(), writer.tie(1));
-            let (second, asking) = (writer.scope[1][0].clone(), writer.asking(1));
+            let other = writer.table();
+            let tie = writer.tie(1);
+            let second = writer.scope[1][0].clone();
+            let asking = writer.asking(1);
             (format!("SELECT {id}, {second} FROM {from} JOIN {other} ON {tie} AND {asking}"), 2)
         }
         8 => {
-            let (op, value) = (writer.one_of(&["<", "<=", ">", ">="]), writer.scalar(1));
+            let op = writer.one_of(&["<", "<=", ">", ">="]);
+            let value = writer.scalar(1);
             let compared = format!("{key} {op} {value}");
             (
                 format!(
@@ -67,7 +76,8 @@ pub fn subqueries(seed: u64) -> (String, usize) {
             )
         }
         _ => {
-            let (join, rows) = (writer.one_of(&["JOIN", "LEFT JOIN"]), writer.rows(depth));
+            let join = writer.one_of(&["JOIN", "LEFT JOIN"]);
+            let rows = writer.rows(depth);
             (format!("SELECT {id}, l.v FROM {from} {join} LATERAL ({rows}) AS l (v) ON TRUE"), 2)
         }
     }
@@ -139,7 +149,8 @@ impl Writer {
 
     /// What the last relation has to do with one before it: few of its rows go with each of these.
     fn tie(&mut self, last: usize) -> String {
-        let (own, other) = (self.scope[last][0].clone(), self.outer(last));
+        let own = self.scope[last][0].clone();
+        let other = self.outer(last);
         match self.noise.below(8) {
             0 => format!("(({own} = {other} AND {}) OR ({} AND {other} = {own}))", self.filter(last), self.filter(0)),
             1 => format!("({own} = {other} OR ({own} IS NULL AND {other} IS NULL))"),
@@ -155,8 +166,10 @@ impl Writer {
         let first = self.scope.len();
         let mut from = self.table();
         if self.noise.below(4) == 0 {
-            let (join, other) = (self.one_of(&["JOIN", "LEFT JOIN"]), self.table());
-            let (id, column) = (self.scope[first][0].clone(), self.column(first + 1));
+            let join = self.one_of(&["JOIN", "LEFT JOIN"]);
+            let other = self.table();
+            let id = self.scope[first][0].clone();
+            let column = self.column(first + 1);
             from = format!("{from} {join} {other} ON {id} = {column}");
             if join == "JOIN" && self.noise.below(2) == 0 {
                 from = format!("{from} AND {} >= {}", self.column(first), self.outer(first));
@@ -186,7 +199,8 @@ impl Writer {
         let form = self.noise.below(9);
         // An aggregate of no rows has a row only where it is asked for.
         let (from, first) = self.from(depth, form < 3);
-        let (value, id) = (self.column(first), self.scope[first][0].clone());
+        let value = self.column(first);
+        let id = self.scope[first][0].clone();
         let rows = match form {
             0 => format!("SELECT {} FROM {from}", self.aggregate(first)),
             1 => format!("SELECT {} FROM {from} HAVING COUNT(*) < 4", self.aggregate(first)),
@@ -217,7 +231,9 @@ impl Writer {
     }
 
     fn asking(&mut self, depth: usize) -> String {
-        let (value, not, op) = (self.column(0), self.one_of(&["", "NOT "]), self.one_of(&COMPARISONS));
+        let value = self.column(0);
+        let not = self.one_of(&["", "NOT "]);
+        let op = self.one_of(&COMPARISONS);
         match self.noise.below(6) {
             0 | 1 => format!("{not}EXISTS ({})", self.rows(depth)),
             2 => format!("({value} {not}IN ({}))", self.rows(depth)),

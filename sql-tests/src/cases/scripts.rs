@@ -60,7 +60,9 @@ impl Scripts {
         let script = |part: &str| {
             let (name, rest) = part.split_once('\n').unwrap_or((part, ""));
             let (differs, rest) = rest.strip_prefix(SKIPPED).map_or((false, rest), |rest| (true, rest.trim_start()));
-            let (mut text, mut mark, mut rows) = (String::new(), None, Vec::new());
+            let mut text = String::new();
+            let mut mark = None;
+            let mut rows = Vec::new();
             for line in rest.lines() {
                 match &mark {
                     None if line.starts_with(ROWS) => mark = Some(line.to_owned()),
@@ -89,7 +91,8 @@ impl Scripts {
 
 /// A text with the options that its placeholders stand for.
 pub(super) fn expanded(text: &str, tables: &Path, out: &str) -> String {
-    let (mut expanded, mut rest) = (String::with_capacity(text.len() * 2), text);
+    let mut expanded = String::with_capacity(text.len() * 2);
+    let mut rest = text;
     while let Some((before, (name, after))) =
         rest.split_once("${").and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
     {

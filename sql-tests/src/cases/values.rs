@@ -78,7 +78,10 @@ pub(super) fn left(directory: &Path) -> Result<Vec<String>> {
 pub(super) fn fields(object: &str) -> Result<Vec<String>> {
     let inner = object.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
     let inner = inner.ok_or_else(|| Error::internal("a result is no row").with_detail(object))?;
-    let (mut fields, mut depth, mut start, mut quoted) = (Vec::new(), 0_u32, None, false);
+    let mut fields = Vec::new();
+    let mut depth = 0_u32;
+    let mut start = None;
+    let mut quoted = false;
     let mut letters = inner.char_indices();
     while let Some((place, letter)) = letters.next() {
         match letter {
@@ -99,8 +102,10 @@ pub(super) fn fields(object: &str) -> Result<Vec<String>> {
 /// The same text with each number outside of quotes in one form: without exponent and without zeros that say nothing,
 /// and rounded if it need not be exact. JSON has no infinities: some write them as texts, some as null.
 fn canonical(row: &str, exactness: Exactness) -> String {
-    let (mut out, mut number, mut quoted, mut escaped) =
-        (String::with_capacity(row.len()), String::new(), false, false);
+    let mut out = String::with_capacity(row.len());
+    let mut number = String::new();
+    let mut quoted = false;
+    let mut escaped = false;
     for letter in with_pairs_joined(row).chars() {
         // `true`, `false` and `null` have letters of numbers, but none begins with one.
         let begins = letter.is_ascii_digit() || letter == '-';
@@ -126,7 +131,8 @@ fn canonical(row: &str, exactness: Exactness) -> String {
 
 /// Flink writes characters beyond 16 bits as two escapes: `\uD83D\uDCE6`.
 fn with_pairs_joined(row: &str) -> String {
-    let (mut joined, mut rest) = (String::new(), row);
+    let mut joined = String::new();
+    let mut rest = row;
     while let Some((before, behind)) = rest.split_once('\\') {
         joined.push_str(before);
         let unit = |at: usize| u16::from_str_radix(behind.get(at..at + 5)?.strip_prefix('u')?, 16).ok();
@@ -164,10 +170,12 @@ fn plain(number: &str) -> String {
     let Ok(exponent) = exponent.trim_start_matches('+').parse::<isize>() else { return number.to_owned() };
     let digits = format!("{whole}{fraction}");
     let point = whole.len() as isize + exponent;
-    let (before, after) = (point.max(0) as usize, point.min(0).unsigned_abs());
+    let before = point.max(0) as usize;
+    let after = point.min(0).unsigned_abs();
     let padded = format!("{}{digits:0<before$}", "0".repeat(after));
     let (whole, fraction) = padded.split_at(before);
-    let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+    let whole = whole.trim_start_matches('0');
+    let fraction = fraction.trim_end_matches('0');
     match (whole, fraction) {
         ("", "") => "0".to_owned(),
         (whole, "") => format!("{sign}{whole}"),
@@ -185,7 +193,8 @@ pub fn same(found: &[String], expected: &[String], exactness: Exactness) -> Resu
         rows.iter().for_each(|row| *counts.entry(canonical(row, exactness)).or_default() += 1);
         counts
     };
-    let (found, expected) = (counted(found), counted(expected));
+    let found = counted(found);
+    let expected = counted(expected);
     if found == expected {
         return Ok(());
     }

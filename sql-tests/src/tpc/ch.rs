@@ -19,7 +19,8 @@ const NATIONS: [(char, &str); 6] =
 const REGIONS: [&str; 2] = ["Europe", "Elsewhere"];
 
 pub(super) fn suite(scale: u32) -> Suite {
-    let (items, customers) = (200 * scale as usize, 20 * scale as usize);
+    let items = 200 * scale as usize;
+    let customers = 20 * scale as usize;
     let table =
         |[name, key, updated, columns]: [&'static str; 4]| Table { name, columns, key, updated, rows: Vec::new() };
     let [mut region, mut nation, mut supplier, mut item, mut stock, mut customer, mut new_order, mut orders, mut lines] =
@@ -30,7 +31,8 @@ pub(super) fn suite(scale: u32) -> Suite {
         nation.rows.push(format!("{}|{name}|{}", u32::from(letter), usize::from(![0, 2, 5].contains(&place))));
     }
     for key in 0..SUPPLIERS_MAX.min(WAREHOUSES * items + 1) {
-        let (nation, comment) = (u32::from(letter(noise)), if noise.below(20) == 0 { "a bad one" } else { "fine" });
+        let nation = u32::from(letter(noise));
+        let comment = if noise.below(20) == 0 { "a bad one" } else { "fine" };
         supplier.rows.push(format!("{key}|Supplier {key}|Street {key}|{nation}|555-{key}|{comment}"));
     }
     for key in 1..=items {
@@ -48,16 +50,21 @@ pub(super) fn suite(scale: u32) -> Suite {
             (1..=items).map(|key| format!("{warehouse}|{key}|{}|{}", 10 + noise.below(90), noise.below(6).pow(4))),
         );
         for (district, key) in (1..=DISTRICTS).flat_map(|district| (1..=customers).map(move |key| (district, key))) {
-            let (place, state, phone) = (format!("{warehouse}|{district}|{key}"), letter(noise), noise.below(100_000));
+            let place = format!("{warehouse}|{district}|{key}");
+            let state = letter(noise);
+            let phone = noise.below(100_000);
             customer.rows.push(format!("{place}|Name {key}|City {district}|{state}X|{phone}|{}", money(noise, 1_000)));
-            let (year, count, is_new) = (2006 + noise.below(10), 5 + noise.below(11), key * 10 > customers * 7);
+            let year = 2006 + noise.below(10);
+            let count = 5 + noise.below(11);
+            let is_new = key * 10 > customers * 7;
             let carrier = if is_new { String::new() } else { (1 + noise.below(10)).to_string() };
             orders.rows.push(format!("{place}|{}|{year}-06-10 12:00:00|{carrier}|{count}", 1 + noise.below(customers)));
             new_order.rows.extend(is_new.then(|| place.clone()));
             for number in 1..=count {
                 let delivered =
                     if is_new { String::new() } else { format!("{year}-06-{:02} 08:00:00", 8 + noise.below(20)) };
-                let (item, quantity) = (1 + noise.below(items), 1 + noise.below(12));
+                let item = 1 + noise.below(items);
+                let quantity = 1 + noise.below(12);
                 lines
                     .rows
                     .push(format!("{place}|{number}|{item}|{warehouse}|{delivered}|{quantity}|{}", money(noise, 50)));

@@ -136,7 +136,9 @@ impl Table {
     /// Its changes, and the rows that they leave.
     fn lines(&self) -> (String, String) {
         let updated = self.columns.split(", ").position(|column| column.split(' ').next() == Some(self.updated));
-        let (mut changes, mut left, mut later) = (String::new(), String::new(), String::new());
+        let mut changes = String::new();
+        let mut left = String::new();
+        let mut later = String::new();
         let change = |lines: &mut String, before: &str, after: &str, op: char| {
             // Writing to a string cannot fail.
             let _ = writeln!(lines, "{{\"before\":{before},\"after\":{after},\"op\":\"{op}\"}}");

@@ -12,14 +12,17 @@ fn compare(query: fn(u64) -> (String, usize), count: u64) {
     let asked = |name: &str, otherwise: u64| {
         std::env::var(name).ok().map_or(otherwise, |value| value.parse().expect("a number"))
     };
-    let (first, count) = (asked("WEIR_RANDOM_SEED", 0), asked("WEIR_RANDOM_QUERIES", count));
+    let first = asked("WEIR_RANDOM_SEED", 0);
+    let count = asked("WEIR_RANDOM_QUERIES", count);
     let mut failures = Vec::new();
     for seed in (first..first + count).step_by(QUERIES as usize) {
-        let (directory, round) = (tempfile::tempdir().expect("a directory"), seed / QUERIES);
+        let directory = tempfile::tempdir().expect("a directory");
+        let round = seed / QUERIES;
         let input = [Input::Inserts, Input::Changes, Input::Versions][(round % 3) as usize];
         let way =
             Way { input, parallelism: 1 + (round % 2) as u32 * 2, is_killed: false, spills: round % 5 == 1, seed };
-        let (mut statements, mut declarations) = (Vec::new(), String::new());
+        let mut statements = Vec::new();
+        let mut declarations = String::new();
         for (number, (name, columns)) in random::TABLES.iter().enumerate() {
             let path = directory.path().join(format!("{name}.jsonl"));
             std::fs::write(&path, random::rows(number, seed)).expect("rows");

@@ -184,14 +184,16 @@ fn rows_stand_beside_an_aggregate_of_those_before_them() {
 
 #[test]
 fn rows_of_both_or_of_one_relation_are_left() {
-    let (even, odd) = ("SELECT bidder FROM bid WHERE auction % 2 = 0", "SELECT bidder FROM bid WHERE auction % 3 = 0");
+    let even = "SELECT bidder FROM bid WHERE auction % 2 = 0";
+    let odd = "SELECT bidder FROM bid WHERE auction % 3 = 0";
     for op in ["INTERSECT", "EXCEPT"] {
         let query = format!("{even} {op} {odd}");
         check("bidder BIGINT", &query, &query);
     }
     // By how often they are there.
     let numbered = |query: &str| format!("SELECT bidder, ROW_NUMBER() OVER (PARTITION BY bidder) AS n FROM ({query})");
-    let (one, other) = (numbered(even), numbered(odd));
+    let one = numbered(even);
+    let other = numbered(odd);
     for (op, kind) in [("INTERSECT", "SEMI"), ("EXCEPT", "ANTI")] {
         check(
             "bidder BIGINT",

@@ -13,10 +13,13 @@ const DELAY: i64 = 5;
 
 /// Writes rows whose times go back and forth, some too far: these are late. Returns the first one of each key that is not.
 fn events(path: &Path) -> BTreeMap<i64, i64> {
-    let (mut lines, mut firsts, mut latest) = (String::new(), BTreeMap::new(), i64::MIN / 2);
+    let mut lines = String::new();
+    let mut firsts = BTreeMap::new();
+    let mut latest = i64::MIN / 2;
     for id in 0..ROWS {
         // A key's rows come for a while.
-        let (key, at) = ((id * 7) % 13 + id / 50 * 10, id / 4 + (id * 31) % 17);
+        let key = (id * 7) % 13 + id / 50 * 10;
+        let at = id / 4 + (id * 31) % 17;
         writeln!(lines, r#"{{"id":{id},"k":{key},"ts":"2024-01-01 00:{:02}:{:02}"}}"#, at / 60, at % 60)
             .expect("a string takes text");
         if at > latest - DELAY {

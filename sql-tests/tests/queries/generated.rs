@@ -19,7 +19,9 @@ const SCRIPT: &str =
 /// All but the random columns, in the order of `id`.
 fn sequences(rows: &RecordBatch) -> Vec<(i64, String, i64, i64)> {
     let numbers = |name: &str| rows[name].as_primitive::<Int64Type>().values();
-    let (ids, twice, codes) = (numbers("id"), numbers("twice"), rows["code"].as_string::<i32>());
+    let ids = numbers("id");
+    let twice = numbers("twice");
+    let codes = rows["code"].as_string::<i32>();
     let at = rows["at"].as_primitive::<TimestampMillisecondType>().values();
     let mut rows: Vec<_> =
         (0..rows.num_rows()).map(|row| (ids[row], codes.value(row).to_owned(), twice[row], at[row])).collect();

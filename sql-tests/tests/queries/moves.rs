@@ -224,7 +224,8 @@ impl Step {
 /// What stands in a folder of changes, if a newer row takes the place of that of its id, as who reads it by its key sees it. All
 /// changes of an id are in the files of one subtask.
 fn by_key(folder: &Path) -> Vec<Row> {
-    let (mut rows, mut writers) = (BTreeMap::new(), BTreeMap::new());
+    let mut rows = BTreeMap::new();
+    let mut writers = BTreeMap::new();
     let files = std::fs::read_dir(folder).expect("a folder").map(|file| file.expect("a file").path());
     for path in files.filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("part-"))) {
         for line in std::fs::read_to_string(&path).expect("a text").lines() {

@@ -118,7 +118,8 @@ impl Fixture {
         let mut windows = BTreeSet::new();
         let mut counts = BTreeMap::<i64, i64>::new();
         for row in 0..found.num_rows() {
-            let (from, to) = (opened.value(row), closed.value(row));
+            let from = opened.value(row);
+            let to = closed.value(row);
             if from % 10_000 != 0 || to != from + 10_000 || !windows.insert((bidders.value(row), from)) {
                 return Some(format!("row {row}: {from} to {to} is no window, or is there twice"));
             }

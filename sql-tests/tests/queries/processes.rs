@@ -63,7 +63,8 @@ fn script(variables: &Variables) -> String {
 fn written(cluster: &Cluster, stream: &str, schema: &SchemaRef) -> TableOutput {
     let ran = cluster.weir(&["stream", "read", stream]);
     assert_eq!(ran.code, 0, "{}", ran.stderr);
-    let (mut rows, mut ops) = (String::new(), Vec::new());
+    let mut rows = String::new();
+    let mut ops = Vec::new();
     for line in ran.stdout.lines() {
         let change: Value = serde_json::from_str(line).expect("JSON lines");
         let (row, op) = match change["op"].as_str() {
@@ -138,7 +139,8 @@ async fn nexmark_queries_survive_a_kill_a_savepoint_and_a_restore_at_another_par
     let Expected::Files(sql) = files().expected else { panic!("it writes no files") };
     let found = of_partitions(Path::new(&variables.output));
     let expected = events.query(sql, &found.schema()).await.expect("bids");
-    let (found, expected) = (counted(&found).expect("texts"), counted(&expected).expect("texts"));
+    let found = counted(&found).expect("texts");
+    let expected = counted(&expected).expect("texts");
     assert_eq!(difference(&found, &expected), None, "files");
     for query in queries() {
         let Expected::Rows(sql) = &query.expected else { panic!("{} has no rows to compare", query.name) };
@@ -149,7 +151,8 @@ async fn nexmark_queries_survive_a_kill_a_savepoint_and_a_restore_at_another_par
         let schema = &sink.expect("the query's table").schema;
         let found = written(&cluster, &format!("test/{}", query.name), schema).folded().expect(query.name);
         let expected = events.query(sql, schema).await.expect(query.name);
-        let (found, expected) = (counted(&found).expect("texts"), counted(&expected).expect("texts"));
+        let found = counted(&found).expect("texts");
+        let expected = counted(&expected).expect("texts");
         if let Some(wrong) = difference(&found, &expected) {
             panic!("{}: {wrong}", query.name);
         }

@@ -68,7 +68,8 @@ fn a_subquery_may_have_two_rows_while_one_is_on_its_way_out() {
         writeln!(changes, r#"{{"before":null,"after":{{"id":{id},"k":{id}}},"op":"c"}}"#).expect("texts grow");
     }
     for (round, id) in (1..5).flat_map(|round| (0..60).map(move |id| (round, id))) {
-        let (from, to) = ((id + round - 1) % 60, (id + round) % 60);
+        let from = (id + round - 1) % 60;
+        let to = (id + round) % 60;
         let row = |k: i64| format!(r#"{{"id":{id},"k":{k}}}"#);
         writeln!(changes, r#"{{"before":{},"after":{},"op":"u"}}"#, row(from), row(to)).expect("texts grow");
     }

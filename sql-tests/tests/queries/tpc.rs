@@ -109,7 +109,8 @@ fn all_queries_are_right_without_keys_in_three_subtasks_that_are_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_queries_are_right_over_streams_with_a_savepoint_in_the_middle() {
     for suite in Suite::all(SCALE) {
-        let (cluster, directory) = (cluster(2), tempfile::tempdir().expect("a directory"));
+        let cluster = cluster(2);
+        let directory = tempfile::tempdir().expect("a directory");
         let directory = directory.path();
         suite.write(directory).expect("tables");
         let append = |half: usize| {
@@ -118,8 +119,8 @@ async fn all_queries_are_right_over_streams_with_a_savepoint_in_the_middle() {
                     std::fs::read_to_string(directory.join(format!("{}.changes.json", table.name))).expect("changes");
                 let lines: Vec<&str> = changes.split_inclusive('\n').collect();
                 let (first, second) = lines.split_at(lines.len() / 2);
-                let (file, stream) =
-                    (cluster.write("half.jsonl", &[first, second][half].concat()), format!("test/{}", table.name));
+                let file = cluster.write("half.jsonl", &[first, second][half].concat());
+                let stream = format!("test/{}", table.name);
                 let create: &[&str] = if half == 0 { &["--create", "1"] } else { &[] };
                 let appended = cluster.weir(&[&["stream", "append", &stream, &file], create].concat());
                 assert_eq!(appended.code, 0, "{}", appended.stderr);

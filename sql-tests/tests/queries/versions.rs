@@ -55,7 +55,8 @@ const HISTORY: &str = "
 /// Writes such rows as JSON, or as Debezium's changes, and declares a table of them.
 fn table(directory: &Path, name: &str, rows: &str, columns: &str, more: &str, format: &str) -> String {
     let names: Vec<&str> = columns.split(", ").filter_map(|column| column.split(' ').next()).collect();
-    let (mut lines, mut before) = (String::new(), "null".to_owned());
+    let mut lines = String::new();
+    let mut before = "null".to_owned();
     for (op, row) in rows.lines().filter_map(|line| line.split_once(' ')) {
         let values = names.iter().zip(row.split(',')).map(|(name, value)| match value.parse::<i64>() {
             Ok(number) => format!(r#""{name}":{number}"#),

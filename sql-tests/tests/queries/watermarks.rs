@@ -11,7 +11,9 @@ const DELAY: i64 = 5;
 
 /// Writes rows whose times go back and forth, and returns the ids of those that are late, with the watermark before them.
 fn events(path: &Path) -> Vec<(i64, i64)> {
-    let (mut lines, mut late, mut watermark) = (String::new(), Vec::new(), i64::MIN);
+    let mut lines = String::new();
+    let mut late = Vec::new();
+    let mut watermark = i64::MIN;
     for id in 0..300 {
         let at = DELAY + id / 4 + (id * 31) % 9;
         writeln!(lines, r#"{{"id":{id},"ts":"1970-01-01 00:{:02}:{:02}"}}"#, at / 60, at % 60)

@@ -56,7 +56,8 @@ async fn compare(subject: &Subject, query: &str, seed: u64, memory: u64) -> (usi
         let step = match random.below(10) {
             _ if number == STEPS => Step::Watermark(Watermark::MAX),
             0..5 => {
-                let (input, passed) = (random.below(inputs.len() as i64) as usize, now_ms - random.below(200));
+                let input = random.below(inputs.len() as i64) as usize;
+                let passed = now_ms - random.below(200);
                 Step::Rows(input, random.batch(inputs[input], now_ms), watermark.max(Watermark(passed)))
             }
             5..8 => {
@@ -109,7 +110,8 @@ async fn check(settings: &str, queries: &[String]) {
 const CALLS: &str = "COUNT(*) AS n, SUM(d) AS total, MAX(s) AS most, AVG(f) AS mean, COUNT(DISTINCT v) AS kinds, ARRAY_AGG(v) AS each_v";
 
 pub(crate) fn windows(time: &str) -> Vec<String> {
-    let (short, long) = ("INTERVAL '0.25' SECOND", "INTERVAL '1' SECOND");
+    let short = "INTERVAL '0.25' SECOND";
+    let long = "INTERVAL '1' SECOND";
     let windows = [
         format!("TUMBLE(TABLE a, DESCRIPTOR({time}), {long})"),
         format!("HOP(TABLE a, DESCRIPTOR({time}), {short}, {long})"),

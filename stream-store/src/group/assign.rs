@@ -46,7 +46,8 @@ impl Group {
     /// Each reader's share: equal up to one, the larger ones to those who own the most already.
     fn quotas(&self) -> BTreeMap<ReaderId, usize> {
         let loads = self.loads();
-        let (all, readers) = (self.positions.len(), self.members.len().max(1));
+        let all = self.positions.len();
+        let readers = self.members.len().max(1);
         let mut by_load: Vec<ReaderId> = self.members.keys().cloned().collect();
         by_load.sort_by_key(|reader| (std::cmp::Reverse(loads[reader]), reader.clone()));
         let quota = |(index, reader)| (reader, all / readers + usize::from(index < all % readers));

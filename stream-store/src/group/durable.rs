@@ -328,7 +328,8 @@ mod tests {
 
     fn with_group(dir: &Path, name: &GroupName) -> Groups {
         let groups = Groups::open(dir.to_owned(), Millis(0)).unwrap();
-        let (mode, limits) = (GroupMode::Free, GroupLimits::default());
+        let mode = GroupMode::Free;
+        let limits = GroupLimits::default();
         let stream = "s/t".parse().unwrap();
         let spec = GroupSpec { name: name.clone(), stream, mode, limits, start: GroupStart::Earliest };
         groups.create(spec, StreamCut::default()).unwrap();
@@ -337,7 +338,8 @@ mod tests {
 
     #[test]
     fn a_command_that_waited_while_its_group_was_deleted_does_not_bring_it_back() {
-        let (dir, name) = (tempfile::tempdir().unwrap(), GroupName::new("g").unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let name = GroupName::new("g").unwrap();
         let groups = with_group(dir.path(), &name);
         let waited_for = groups.cell(&name).unwrap();
         groups.delete(&name, None, false).unwrap();
@@ -349,10 +351,12 @@ mod tests {
 
     #[test]
     fn a_reader_whose_positions_cannot_be_kept_stays_in_its_group_as_long_as_it_reports_them() {
-        let (dir, name) = (tempfile::tempdir().unwrap(), GroupName::new("g").unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let name = GroupName::new("g").unwrap();
         let groups = Groups::open(dir.path().to_owned(), Millis(0)).unwrap();
         let limits = GroupLimits { lease_ms: 10, ..GroupLimits::default() };
-        let (stream, start) = ("s/t".parse().unwrap(), GroupStart::Earliest);
+        let stream = "s/t".parse().unwrap();
+        let start = GroupStart::Earliest;
         let spec = GroupSpec { name: name.clone(), stream, mode: GroupMode::Free, limits, start };
         let at = |offset| StreamCut([(PartitionId(0), Offset(offset))].into());
         groups.create(spec, at(0)).unwrap();
@@ -380,7 +384,8 @@ mod tests {
 
     #[test]
     fn whoever_looks_at_groups_does_not_wait_for_those_that_change_them() {
-        let (dir, name) = (tempfile::tempdir().unwrap(), GroupName::new("g").unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let name = GroupName::new("g").unwrap();
         let groups = with_group(dir.path(), &name);
         let cell = groups.cell(&name).unwrap();
         let _held = (groups.catalogue.lock(), cell.changing.lock());

@@ -142,7 +142,8 @@ proptest! {
             if outcome.is_err() {
                 prop_assert_eq!(&before, after, "a refused command left a trace");
             }
-            let (had, has) = (owners(&before), owners(after));
+            let had = owners(&before);
+            let has = owners(after);
             let outstanding =
                 |group: &Group| group.info().checkpoints.iter().any(|c| c.state == State::Outstanding);
             for (partition, owner) in &has {

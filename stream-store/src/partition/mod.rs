@@ -206,7 +206,8 @@ impl Partition {
     /// These go first, as a full disk has no room for anything else. After a crash the log begins with the oldest one left.
     pub(crate) fn truncate(&self, offset: Offset) -> Result<Offset> {
         let _truncating = self.truncating.lock();
-        let (head, end) = (self.head(), self.end());
+        let head = self.head();
+        let end = self.end();
         if offset > end {
             return Err(Error::invalid(format!("offset {offset} is past the end of the partition, {end}")));
         }

@@ -136,7 +136,8 @@ impl PartitionSetup {
     }
 
     fn open_sealed(&self, base: Offset, next: Offset, told: &mut Told) -> Result<SegmentSummary> {
-        let (log, index) = (log_path(&self.dir, base), index_path(&self.dir, base));
+        let log = log_path(&self.dir, base);
+        let index = index_path(&self.dir, base);
         let (file, len) = self.open_file(&log)?;
         if let Err(damage) = check_header(&file, &log, self.id, base) {
             // The frames have checksums of their own and say where they belong; they are readable all the same.
@@ -269,7 +270,8 @@ impl PartitionSetup {
     /// The fault of a log that is shorter than what had been synced: were its offsets given out again, readers and
     /// snapshots that know the lost records would miss the new ones.
     fn lost_tail(&self, path: &Path, end: &WalkEnd, synced: SegmentSummary) -> Error {
-        let (missing, offset) = (synced.len - end.position, synced.end);
+        let missing = synced.len - end.position;
+        let offset = synced.end;
         let what =
             format!("{missing} synced bytes are missing from this position on, records {} to {offset}", end.offset);
         let fault = corrupt(path, end.position, &what);

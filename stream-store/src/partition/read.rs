@@ -72,7 +72,8 @@ impl Partition {
 
     /// The error itself names the file, and where in it the damage is.
     fn log_failed_read(&self, from: Offset, error: &Error) {
-        let (stream, partition) = (&self.setup.stream, self.setup.id);
+        let stream = &self.setup.stream;
+        let partition = self.setup.id;
         if error.code == Code::OffsetTruncated {
             return warn!(%stream, %partition, offset = %from, code = %error.code, %error, "read refused");
         }
@@ -252,7 +253,8 @@ fn read_frames(
     loop {
         let left = usize::try_from(readable.limit.saturating_sub(position)).unwrap_or(usize::MAX);
         let bytes = segment::read(file, path, position, wanted.min(left))?;
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         let problem = loop {
             match FrameHeader::parse_frame(&bytes[at..]) {
                 Ok(header) if header.base_offset != offset => {
@@ -299,7 +301,9 @@ mod tests {
         let store = Store::open(StoreConfig::at(dir.path())).unwrap();
         let name: StreamName = "s/t".parse().unwrap();
         store.create_stream(&name, StreamOptions::new(1), false).await.unwrap();
-        let (id, producer, epoch) = (TransactionId::new("t").unwrap(), ProducerId::new("p").unwrap(), Epoch(1));
+        let id = TransactionId::new("t").unwrap();
+        let producer = ProducerId::new("p").unwrap();
+        let epoch = Epoch(1);
         let spec = TransactionSpec { id: id.clone(), producer: producer.clone(), epoch, lease_ms: 3_600_000 };
         let transaction = Some(store.begin_transaction(&name, spec).await.unwrap().number);
         let mut builder = RecordBlockBuilder::default();

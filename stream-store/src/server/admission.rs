@@ -74,7 +74,8 @@ where
             Ok(Some(leader)) => leader,
             Err(error) => return Box::pin(std::future::ready(Ok(refusal(&error)))),
         };
-        let (store, other) = (self.store.clone(), self.inner.clone());
+        let store = self.store.clone();
+        let other = self.inner.clone();
         // The one that was polled is the one that is ready.
         let mut inner = std::mem::replace(&mut self.inner, other);
         Box::pin(async move {

@@ -38,7 +38,8 @@ impl StoreAuthenticator {
     pub(crate) fn open(store: &Store) -> Self {
         let directory = &store.config().data_dir;
         let file = directory.join("keyring.json");
-        let (keyring, saved) = (RwLock::new(read(&file)), Mutex::default());
+        let keyring = RwLock::new(read(&file));
+        let saved = Mutex::default();
         Self(Arc::new(Inner { file, keyring, saved, owners: Owners::open(directory), trail: Trail::new(directory) }))
     }
 

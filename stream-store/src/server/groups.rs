@@ -111,7 +111,8 @@ impl Groups for GroupsService {
         let (spec, pass) = self.0.pass(request).await?;
         let spec: GroupSpec = spec.try_into().map_err(status)?;
         let name = spec.name.clone();
-        let (exists, create) = (|| self.exists(&name), self.0.store.create_group(spec));
+        let exists = || self.exists(&name);
+        let create = self.0.store.create_group(spec);
         let created = self
             .0
             .authenticator
@@ -190,7 +191,8 @@ impl Groups for GroupsService {
             Ok((ReaderId::new(reader)?, list.partitions.into_iter().map(PartitionId).collect()))
         };
         let owners = owners.into_iter().map(owner).collect::<Result<BTreeMap<_, _>>>().map_err(status)?;
-        let (group, rewinds) = (group_name(group)?, cut_from_pb(rewinds));
+        let group = group_name(group)?;
+        let rewinds = cut_from_pb(rewinds);
         let info = self.0.store.assign(&group, job, Attempt(attempt), owners, rewinds).await.map_err(status)?;
         Ok(Response::new((&info).into()))
     }
@@ -207,7 +209,8 @@ impl Groups for GroupsService {
             (said, _) => said,
         };
         let supersedes = supersedes.into_iter().map(snapshot).collect::<Result<_, _>>()?;
-        let (group, id) = (group_name(group)?, snapshot(id)?);
+        let group = group_name(group)?;
+        let id = snapshot(id)?;
         let started = self.0.store.start_checkpoint(&group, id, owner, Millis(deadline_ms), supersedes);
         Ok(Response::new((&started.await.map_err(status)?).into()))
     }
@@ -217,7 +220,9 @@ impl Groups for GroupsService {
         request: Request<pb::AckCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
         let pb::AckCheckpointRequest { group, id, by, offsets } = self.0.admit(request).await?;
-        let (group, id, by) = (group_name(group)?, snapshot(id)?, actor(by)?);
+        let group = group_name(group)?;
+        let id = snapshot(id)?;
+        let by = actor(by)?;
         let acked = self.0.store.ack_checkpoint(&group, id, by, cut_from_pb(offsets)).await.map_err(status)?;
         Ok(Response::new((&acked).into()))
     }
@@ -227,7 +232,9 @@ impl Groups for GroupsService {
         request: Request<pb::EndCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
         let pb::EndCheckpointRequest { group, id, job: owner } = self.0.admit(request).await?;
-        let (group, id, owner) = (group_name(group)?, snapshot(id)?, job(owner)?);
+        let group = group_name(group)?;
+        let id = snapshot(id)?;
+        let owner = job(owner)?;
         let ended = self.0.store.cancel_checkpoint(&group, id, owner).await.map_err(status)?;
         Ok(Response::new((&ended).into()))
     }
@@ -237,7 +244,9 @@ impl Groups for GroupsService {
         request: Request<pb::EndCheckpointRequest>,
     ) -> Result<Response<pb::GroupCheckpoint>, Status> {
         let pb::EndCheckpointRequest { group, id, job: owner } = self.0.admit(request).await?;
-        let (group, id, owner) = (group_name(group)?, snapshot(id)?, job(owner)?);
+        let group = group_name(group)?;
+        let id = snapshot(id)?;
+        let owner = job(owner)?;
         let ended = self.0.store.release_checkpoint(&group, id, owner).await.map_err(status)?;
         Ok(Response::new((&ended).into()))
     }
@@ -247,14 +256,16 @@ impl Groups for GroupsService {
         request: Request<pb::CommitPositionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
         let pb::CommitPositionsRequest { group, by, positions } = self.0.admit(request).await?;
-        let (group, by) = (group_name(group)?, actor(by)?);
+        let group = group_name(group)?;
+        let by = actor(by)?;
         self.0.store.commit_positions(&group, by, cut_from_pb(positions)).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
 
     async fn note_refusal(&self, request: Request<pb::RefusalNote>) -> Result<Response<pb::Empty>, Status> {
         let pb::RefusalNote { snapshot: id, job, reason } = request.into_inner();
-        let (snapshot, job) = (snapshot(id)?, JobId::new(job).map_err(status)?);
+        let snapshot = snapshot(id)?;
+        let job = JobId::new(job).map_err(status)?;
         tracing::info!(%snapshot, %job, reason, "snapshot rejected before any reader group was contacted");
         Ok(Response::new(pb::Empty {}))
     }
@@ -272,7 +283,8 @@ impl Groups for GroupsService {
         request: Request<pb::WatchMemberRequest>,
     ) -> Result<Response<Self::WatchMemberStream>, Status> {
         let pb::WatchMemberRequest { group, reader, epoch } = self.0.admit(request).await?;
-        let (group, reader) = (group_name(group)?, ReaderId::new(reader).map_err(status)?);
+        let group = group_name(group)?;
+        let reader = ReaderId::new(reader).map_err(status)?;
         let states = self.0.store.inner.groups.watch(&group).map_err(status)?;
         let describe = move |group: &Group| {
             let view = group.view(&reader)?;

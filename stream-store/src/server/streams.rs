@@ -63,7 +63,8 @@ impl Streams for StreamsService {
         let options = options.ok_or_else(|| status(Error::invalid("the request has no stream options")))?;
         let options = options.try_into().map_err(status)?;
         let name = stream_name(&stream)?;
-        let (exists, create) = (|| self.exists(&name), self.0.store.create_stream(&name, options, if_not_exists));
+        let exists = || self.exists(&name);
+        let create = self.0.store.create_stream(&name, options, if_not_exists);
         let created = self
             .0
             .authenticator
@@ -142,7 +143,8 @@ impl Streams for StreamsService {
         request: Request<pb::FenceProducersRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
         let pb::FenceProducersRequest { stream, producer, epoch } = self.0.admit(request).await?;
-        let (name, producer) = (stream_name(&stream)?, ProducerId::new(producer).map_err(status)?);
+        let name = stream_name(&stream)?;
+        let producer = ProducerId::new(producer).map_err(status)?;
         self.0.store.fence(&name, producer, Epoch(epoch)).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -158,7 +160,8 @@ impl Streams for StreamsService {
 
     async fn renew_transaction(&self, request: Request<pb::TransactionRef>) -> Result<Response<pb::Empty>, Status> {
         let pb::TransactionRef { stream, id } = self.0.admit(request).await?;
-        let (name, id) = (stream_name(&stream)?, TransactionId::new(id).map_err(status)?);
+        let name = stream_name(&stream)?;
+        let id = TransactionId::new(id).map_err(status)?;
         self.0.store.renew_transaction(&name, id).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -168,7 +171,8 @@ impl Streams for StreamsService {
         request: Request<pb::PrepareTransactionRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
         let pb::PrepareTransactionRequest { stream, id, ends, mark } = self.0.admit(request).await?;
-        let (name, id) = (stream_name(&stream)?, TransactionId::new(id).map_err(status)?);
+        let name = stream_name(&stream)?;
+        let id = TransactionId::new(id).map_err(status)?;
         self.0.store.prepare_transaction(&name, id, cut_from_pb(ends), mark).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -178,7 +182,8 @@ impl Streams for StreamsService {
         request: Request<pb::DecideTransactionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
         let pb::DecideTransactionsRequest { stream, ids, commit, reason } = self.0.admit(request).await?;
-        let (name, ids) = (stream_name(&stream)?, transaction_ids(ids)?);
+        let name = stream_name(&stream)?;
+        let ids = transaction_ids(ids)?;
         let decided = match commit {
             true => self.0.store.commit_transactions(&name, ids).await,
             false => self.0.store.abort_transactions(&name, ids, &reason).await,
@@ -198,7 +203,8 @@ impl Streams for StreamsService {
         request: Request<pb::AcknowledgeTransactionsRequest>,
     ) -> Result<Response<pb::Empty>, Status> {
         let pb::AcknowledgeTransactionsRequest { stream, ids } = self.0.admit(request).await?;
-        let (name, ids) = (stream_name(&stream)?, transaction_ids(ids)?);
+        let name = stream_name(&stream)?;
+        let ids = transaction_ids(ids)?;
         self.0.store.acknowledge_transactions(&name, ids).await.map_err(status)?;
         Ok(Response::new(pb::Empty {}))
     }
@@ -223,20 +229,23 @@ impl Streams for StreamsService {
 
     async fn create_pin(&self, request: Request<pb::CreatePinRequest>) -> Result<Response<pb::Pin>, Status> {
         let pb::CreatePinRequest { stream, holder, cut } = self.0.admit(request).await?;
-        let (name, holder) = (stream_name(&stream)?, PinHolder::new(holder).map_err(status)?);
+        let name = stream_name(&stream)?;
+        let holder = PinHolder::new(holder).map_err(status)?;
         let pin = self.0.store.pin(&name, holder, cut_from_pb(cut)).await.map_err(status)?;
         Ok(Response::new((&pin).into()))
     }
 
     async fn delete_pin(&self, request: Request<pb::DeletePinRequest>) -> Result<Response<pb::Empty>, Status> {
         let (pb::DeletePinRequest { stream, holder }, pass) = self.0.pass(request).await?;
-        let (name, holder) = (stream_name(&stream)?, PinHolder::new(holder).map_err(status)?);
+        let name = stream_name(&stream)?;
+        let holder = PinHolder::new(holder).map_err(status)?;
         pass.end(self.0.store.unpin(&name, holder).await)?;
         Ok(Response::new(pb::Empty {}))
     }
 
     async fn list_pins(&self, request: Request<pb::StreamRef>) -> Result<Response<pb::ListPinsReply>, Status> {
-        let (store, name) = (self.0.store.clone(), stream_name(&self.0.admit(request).await?.stream)?);
+        let store = self.0.store.clone();
+        let name = stream_name(&self.0.admit(request).await?.stream)?;
         // Pins cannot be looked at while one is written, or the stream truncated: that is waited for elsewhere.
         let held = blocking(move || store.holds(&name)).await.map_err(status)?;
         let (pins, holds): (Vec<_>, Vec<_>) = held.into_iter().unzip();

@@ -34,7 +34,8 @@ impl Committers {
         let mut threads = Vec::new();
         for index in 0..config.committers {
             let (sender, receiver) = mpsc::channel(QUEUE_JOBS);
-            let (clock, commit_bytes) = (Arc::clone(clock), config.commit_bytes);
+            let clock = Arc::clone(clock);
+            let commit_bytes = config.commit_bytes;
             let thread = std::thread::Builder::new()
                 .name(format!("commit-{index}"))
                 .spawn(move || run(receiver, &*clock, commit_bytes))

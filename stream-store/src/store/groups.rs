@@ -93,7 +93,8 @@ fn checkpoint(reply: Reply) -> Result<GroupCheckpoint> {
 /// Reader groups. All commands are described at [`crate::client::StoreClient`], whose methods these are.
 impl Store {
     async fn command(&self, name: &GroupName, command: Command) -> Result<(Reply, Arc<Group>)> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || inner.apply(&name, command)).await
     }
 
@@ -111,7 +112,8 @@ impl Store {
     /// # Errors
     /// `NOT_FOUND`; unless forced, `GROUP_IN_USE` for another job's and `FAILED_PRECONDITION` if it has readers.
     pub async fn delete_group(&self, name: &GroupName, job: Option<JobId>, force: bool) -> Result<()> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || inner.groups.delete(&name, job.as_ref(), force)).await
     }
 
@@ -190,7 +192,8 @@ impl Store {
         owners: BTreeMap<ReaderId, Vec<PartitionId>>,
         rewinds: StreamCut,
     ) -> Result<GroupInfo> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || {
             let stream = inner.stream(inner.groups.get(&name)?.stream())?;
             stream.check_cut(&rewinds)?;
@@ -227,7 +230,8 @@ impl Store {
         by: GroupActor,
         offsets: StreamCut,
     ) -> Result<GroupCheckpoint> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || {
             inner.check_known(&name, &offsets)?;
             checkpoint(inner.apply(&name, Command::Ack { id, by, offsets })?.0)
@@ -266,7 +270,8 @@ impl Store {
     /// # Errors
     /// `FENCED`, `GROUP_IN_USE`, `INVALID_ARGUMENT` for positions past the end.
     pub async fn commit_positions(&self, name: &GroupName, by: GroupActor, positions: StreamCut) -> Result<()> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || {
             inner.check_known(&name, &positions)?;
             inner.apply(&name, Command::Commit { by, positions }).map(drop)
@@ -279,7 +284,8 @@ impl Store {
     /// # Errors
     /// `OFFSET_TRUNCATED`, `INVALID_ARGUMENT` for offsets past the end, `GROUP_IN_USE`, `NOT_FOUND`.
     pub async fn reset_group(&self, name: &GroupName, job: Option<JobId>, target: ResetTarget) -> Result<GroupInfo> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || inner.reset_group(&name, job, target)).await
     }
 }

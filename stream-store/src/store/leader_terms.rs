@@ -136,7 +136,8 @@ mod tests {
     #[tokio::test]
     async fn a_lower_term_is_refused_also_after_a_restart_and_clusters_do_not_touch_each_other() {
         let dir = tempfile::tempdir().unwrap();
-        let (ours, theirs) = (cluster("ours"), cluster("theirs"));
+        let ours = cluster("ours");
+        let theirs = cluster("theirs");
         let terms = Terms::open(dir.path()).unwrap();
         terms.admit(&ours, Term(3)).await.unwrap();
         terms.admit(&ours, Term(5)).await.unwrap();
@@ -153,10 +154,12 @@ mod tests {
     #[tokio::test]
     async fn a_higher_term_waits_for_commands_under_way() {
         let dir = tempfile::tempdir().unwrap();
-        let (terms, ours) = (Arc::new(Terms::open(dir.path()).unwrap()), cluster("ours"));
+        let terms = Arc::new(Terms::open(dir.path()).unwrap());
+        let ours = cluster("ours");
         let under_way = terms.admit(&ours, Term(1)).await.unwrap();
         let later = tokio::spawn({
-            let (terms, ours) = (Arc::clone(&terms), ours.clone());
+            let terms = Arc::clone(&terms);
+            let ours = ours.clone();
             async move { terms.admit(&ours, Term(2)).await.map(drop) }
         });
         tokio::task::yield_now().await;
@@ -169,7 +172,8 @@ mod tests {
     #[tokio::test]
     async fn a_term_whose_leader_has_hung_up_while_it_was_written_counts() {
         let dir = tempfile::tempdir().unwrap();
-        let (terms, ours) = (Terms::open(dir.path()).unwrap(), cluster("ours"));
+        let terms = Terms::open(dir.path()).unwrap();
+        let ours = cluster("ours");
         drop(terms.admit(&ours, Term(5)).now_or_never());
         assert_eq!(terms.admit(&ours, Term(4)).await.unwrap_err().code, Code::Fenced);
     }

@@ -34,7 +34,8 @@ impl Inner {
 
     pub(super) fn start_maintenance(self: &Arc<Self>) -> Result<()> {
         let interval = Duration::from_millis(self.config.maintenance_interval_ms);
-        let (clock, standstill) = (Arc::clone(&self.clock), Arc::clone(&self.standstill));
+        let clock = Arc::clone(&self.clock);
+        let standstill = Arc::clone(&self.standstill);
         self.maintenance.start("standstill", interval, move || {
             standstill.total_ms(clock.now());
         })?;

@@ -192,7 +192,8 @@ impl Store {
         options: StreamOptions,
         if_not_exists: bool,
     ) -> Result<StreamInfo> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         blocking(move || inner.create_stream(&name, options, if_not_exists)).await
     }
 
@@ -202,7 +203,8 @@ impl Store {
     /// # Errors
     /// `NOT_FOUND`; `FAILED_PRECONDITION` if pins or groups hold it and `force` is not given; I/O errors.
     pub async fn delete_stream(&self, name: &StreamName, force: bool) -> Result<()> {
-        let (inner, name) = (Arc::clone(&self.inner), name.clone());
+        let inner = Arc::clone(&self.inner);
+        let name = name.clone();
         let deletion = tokio::spawn(async move {
             let deleting = Arc::clone(&inner);
             blocking(move || deleting.delete_stream(&name, force)).await?;

@@ -41,7 +41,8 @@ mod tests {
 
     #[test]
     fn a_data_directory_keeps_its_id_and_every_other_has_another() {
-        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let ids = of(dir.path());
         assert_eq!(ids.len(), 1);
         assert_eq!(of(dir.path()), ids);
@@ -51,7 +52,8 @@ mod tests {
     #[test]
     fn lines_that_are_added_by_hand_are_further_ids_and_mistyped_ones_cost_none() {
         let dir = tempfile::tempdir().unwrap();
-        let (file, own) = (dir.path().join("id"), of(dir.path()).remove(0));
+        let file = dir.path().join("id");
+        let own = of(dir.path()).remove(0);
         let both = format!("{own}\n\n lost \n");
         std::fs::write(&file, &both).unwrap();
         assert_eq!(of(dir.path()), [own, StoreId::new("lost").unwrap()]);

@@ -245,7 +245,8 @@ fn sync_names(dir: &Path) -> Result<()> {
 
 /// The name of the stream in this directory, whatever is wrong with its files.
 fn name_of(dir: &Path) -> Option<StreamName> {
-    let (scope, stream) = (dir.parent()?.file_name()?.to_str()?, dir.file_name()?.to_str()?);
+    let scope = dir.parent()?.file_name()?.to_str()?;
+    let stream = dir.file_name()?.to_str()?;
     // One that was made again has a number after its name.
     let stream = stream.split_once('@').map_or(stream, |(stream, _)| stream);
     StreamName::new(scope, stream).ok()
@@ -265,7 +266,8 @@ mod tests {
         let mut tail = store.watch_tail(&name).unwrap();
         let busy = store.inner.emptying.lock().await;
         let deletion = tokio::spawn({
-            let (store, name) = (store.clone(), name.clone());
+            let store = store.clone();
+            let name = name.clone();
             async move { store.delete_stream(&name, false).await }
         });
         tail.changed().await.unwrap();

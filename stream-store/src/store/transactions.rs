@@ -18,7 +18,8 @@ impl Store {
     /// `ALREADY_EXISTS` for a name that is taken, `FENCED` for a producer that was, `RESOURCE_EXHAUSTED` if there are too
     /// many, `INVALID_ARGUMENT` for an impossible lease, `NOT_FOUND` for the stream; I/O errors.
     pub async fn begin_transaction(&self, name: &StreamName, spec: TransactionSpec) -> Result<TransactionInfo> {
-        let (stream, now) = (self.inner.stream(name)?, self.inner.clock.now());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
         blocking(move || stream.begin_transaction(spec, now)).await
     }
 
@@ -27,7 +28,8 @@ impl Store {
     /// # Errors
     /// `FAILED_PRECONDITION` if it was aborted, saying why; `NOT_FOUND`.
     pub async fn renew_transaction(&self, name: &StreamName, id: TransactionId) -> Result<()> {
-        let (stream, now) = (self.inner.stream(name)?, self.inner.clock.now());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
         blocking(move || stream.renew_transaction(&id, now)).await
     }
 
@@ -57,7 +59,8 @@ impl Store {
     /// `FENCED` if a higher epoch than that to go on with was fenced for: then nothing is decided. `NOT_FOUND` for the
     /// stream. I/O errors: repeat it; what was decided stays decided.
     pub async fn decide_family(&self, name: &StreamName, decision: FamilyDecision) -> Result<FamilyDecided> {
-        let (stream, now) = (self.inner.stream(name)?, self.inner.clock.now());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
         blocking(move || stream.decide_family(&decision, now)).await
     }
 
@@ -67,7 +70,8 @@ impl Store {
     /// `FAILED_PRECONDITION` if one is open or aborted, `NOT_FOUND` if one is not known: then none is committed. I/O
     /// errors: repeat it; what was decided stays decided.
     pub async fn commit_transactions(&self, name: &StreamName, ids: Vec<TransactionId>) -> Result<()> {
-        let (stream, now) = (self.inner.stream(name)?, self.inner.clock.now());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
         blocking(move || stream.commit_transactions(&ids, now)).await
     }
 
@@ -76,7 +80,9 @@ impl Store {
     /// # Errors
     /// `FAILED_PRECONDITION` if one is committed: then none is aborted. I/O errors: repeat it.
     pub async fn abort_transactions(&self, name: &StreamName, ids: Vec<TransactionId>, reason: &str) -> Result<()> {
-        let (stream, now, reason) = (self.inner.stream(name)?, self.inner.clock.now(), reason.to_owned());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
+        let reason = reason.to_owned();
         blocking(move || stream.abort_transactions(&ids, &reason, now)).await
     }
 
@@ -85,7 +91,8 @@ impl Store {
     /// # Errors
     /// `FAILED_PRECONDITION` if one has no outcome yet, or a partition is too damaged to have learnt it; I/O errors.
     pub async fn acknowledge_transactions(&self, name: &StreamName, ids: Vec<TransactionId>) -> Result<()> {
-        let (stream, now) = (self.inner.stream(name)?, self.inner.clock.now());
+        let stream = self.inner.stream(name)?;
+        let now = self.inner.clock.now();
         blocking(move || stream.acknowledge_transactions(&ids, now)).await
     }
 

@@ -245,7 +245,8 @@ impl StreamState {
     pub(crate) fn check_cut(&self, cut: &StreamCut) -> Result<()> {
         for (id, offset) in &cut.0 {
             let partition = self.partition(*id)?;
-            let (head, end) = (partition.head(), partition.end());
+            let head = partition.head();
+            let end = partition.end();
             if *offset < head {
                 return Err(Error::new(
                     Code::OffsetTruncated,

@@ -110,9 +110,11 @@ fn encode(line: &Line) -> Result<Vec<u8>> {
 
 /// The lines, and how many bytes they are: what follows them is unfinished.
 fn parse(path: &Path, bytes: &[u8]) -> Result<(Vec<Line>, usize)> {
-    let (mut lines, mut whole) = (Vec::new(), 0);
+    let mut lines = Vec::new();
+    let mut whole = 0;
     while let Some(length) = bytes[whole..].iter().position(|byte| *byte == b'\n') {
-        let (line, end) = (&bytes[whole..whole + length], whole + length + 1);
+        let line = &bytes[whole..whole + length];
+        let end = whole + length + 1;
         match decode(line) {
             Some(line) => lines.push(line),
             // A crash may have left the last one in part, if the disk wrote its end first.

@@ -180,7 +180,8 @@ fn a_log_shorter_than_what_had_been_synced_is_damage_and_its_offsets_are_not_giv
             for truncates in [false, true, false] {
                 let store = Store::open(config(dir.path())).unwrap();
                 let info = &store.describe_stream(&name()).unwrap().partitions[0];
-                let (head, end) = (info.head.0, info.end.0);
+                let head = info.head.0;
+                let end = info.end.0;
                 assert!(end < blocks * 3 && info.fault.is_some(), "{keep}: {info:?}");
                 let (before, error) = read(&store, head).await;
                 assert_eq!(before, values(head, end));

@@ -148,7 +148,8 @@ fn what_lies_before_a_position_that_a_group_keeps_is_synced_whatever_the_durabil
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
         let (store, disk) = on_faulty_disk(dir.path(), Durability::Os).await;
-        let (job, group) = (JobId::new("job").unwrap(), GroupName::new("g").unwrap());
+        let job = JobId::new("job").unwrap();
+        let group = GroupName::new("g").unwrap();
         let snapshot = SnapshotId::new("chk-1").unwrap();
         let spec = GroupSpec {
             name: group.clone(),
@@ -160,7 +161,8 @@ fn what_lies_before_a_position_that_a_group_keeps_is_synced_whatever_the_durabil
         store.create_group(spec).await.unwrap();
         let owners = BTreeMap::from([(ReaderId::new("r").unwrap(), vec![P0])]);
         store.assign(&group, job.clone(), Attempt(1), owners, StreamCut::default()).await.unwrap();
-        let (owner, deadline) = (CheckpointOwner::Job(job.clone()), Millis(u64::MAX));
+        let owner = CheckpointOwner::Job(job.clone());
+        let deadline = Millis(u64::MAX);
         store.start_checkpoint(&group, snapshot.clone(), owner, deadline, vec![]).await.unwrap();
 
         append(&store, 0, 3).await.unwrap();
@@ -227,7 +229,8 @@ fn a_transaction_that_is_being_prepared_keeps_no_other_waiting_for_the_disk() {
         let (end, may_end) = mpsc::channel();
         *disk.held_sync.lock() = Some((begun, may_end));
         let prepared = tokio::spawn({
-            let (store, id) = (store.clone(), slow.id.clone());
+            let store = store.clone();
+            let id = slow.id.clone();
             async move { store.prepare_transaction(&name(), id, cut(1), None).await }
         });
         has_begun.recv().unwrap();

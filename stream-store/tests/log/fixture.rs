@@ -58,7 +58,8 @@ pub(crate) async fn filled(dir: &Path, blocks: u64) -> Store {
 /// Reads everything from `from` on; the values, and the error that ended it, if one did.
 pub(crate) async fn read(store: &Store, from: u64) -> (Vec<String>, Option<weir_types::Error>) {
     let mut values = Vec::new();
-    let (mut next, mut previous) = (Offset(from), None);
+    let mut next = Offset(from);
+    let mut previous = None;
     loop {
         let frames = match store.read(&name(), P0, next, 1000, Isolation::Uncommitted, previous.as_ref()).await {
             Ok(frames) if frames.bytes.is_empty() => return (values, None),

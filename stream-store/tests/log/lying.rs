@@ -79,7 +79,8 @@ impl LyingDisk {
 #[test]
 fn what_a_failed_fsync_has_lost_is_written_again_before_anything_rests_on_it() {
     runtime().block_on(async {
-        let (dir, disk) = (TempDir::new().unwrap(), Arc::new(LyingDisk::default()));
+        let dir = TempDir::new().unwrap();
+        let disk = Arc::new(LyingDisk::default());
         let store = disk.open(dir.path());
         let options = StreamOptions { durability: Durability::Os, ..StreamOptions::new(1) };
         store.create_stream(&name(), options, true).await.unwrap();

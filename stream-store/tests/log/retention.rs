@@ -108,7 +108,8 @@ fn a_stream_keeps_no_more_bytes_than_it_should_however_large_segments_are() {
 fn a_disk_that_has_no_room_for_anything_is_relieved_by_retention() {
     runtime().block_on(async {
         let dir = TempDir::new().unwrap();
-        let (clock, disk) = (Arc::new(ManualClock::new(Millis(1_000_000))), Arc::new(FaultyDisk::default()));
+        let clock = Arc::new(ManualClock::new(Millis(1_000_000)));
+        let disk = Arc::new(FaultyDisk::default());
         let store = Store::open_with(config(dir.path()), clock.clone(), disk.clone()).unwrap();
         let retention = Retention { max_bytes: None, max_age_ms: Some(10_000) };
         store.create_stream(&name(), StreamOptions { retention, ..StreamOptions::new(1) }, false).await.unwrap();

@@ -133,7 +133,8 @@ impl Stream {
 /// Everything that readers of this isolation get; what is left out must be named.
 pub(crate) async fn read(store: &Store, partition: u32, isolation: Isolation) -> Vec<String> {
     let mut values = Vec::new();
-    let (mut next, mut previous) = (Offset(0), None);
+    let mut next = Offset(0);
+    let mut previous = None;
     loop {
         let frames =
             store.read(&name(), PartitionId(partition), next, 300, isolation, previous.as_ref()).await.unwrap();

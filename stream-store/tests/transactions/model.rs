@@ -88,10 +88,12 @@ impl Model {
     }
 
     async fn decide(&mut self, stream: &Stream, epochs_back: u64, marks_back: u64, rolls_back: bool) {
-        let (of, up_to) = (self.epoch.saturating_sub(epochs_back), self.next_mark.saturating_sub(marks_back));
+        let of = self.epoch.saturating_sub(epochs_back);
+        let up_to = self.next_mark.saturating_sub(marks_back);
         self.epoch += u64::from(rolls_back);
         let below = rolls_back.then_some(self.epoch);
-        let (mut committed, mut aborted) = (0, 0);
+        let mut committed = 0;
+        let mut aborted = 0;
         for (index, (state, acknowledged)) in self.transactions.iter_mut().enumerate() {
             let (epoch, mark) = self.marks[index];
             let is_covered = epoch <= of && mark.is_some_and(|mark| mark <= up_to);

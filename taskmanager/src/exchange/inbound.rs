@@ -63,7 +63,8 @@ impl DataPlane for Service {
             memory: self.memory.clone(),
             runtime: self.runtime.clone(),
         };
-        let (shutdown, taken) = (self.shutdown.clone(), CancellationToken::new());
+        let shutdown = self.shutdown.clone();
+        let taken = CancellationToken::new();
         self.runtime.spawn(stream.run(request.into_inner(), shutdown, taken.clone()));
         // The peer waits for this end, however long channels take to hand on what has come.
         Ok(Response::new(Box::pin(ReceiverStream::new(frames).take_until(taken.cancelled_owned()))))

@@ -125,7 +125,8 @@ impl<'a> Walk<'a> {
 
     fn column(&mut self, data_type: &DataType) -> Result<()> {
         let node = self.nodes.next().ok_or_else(|| malformed("it has fewer columns than its schema"))?;
-        let (length, nulls) = (node.length(), node.null_count());
+        let length = node.length();
+        let nulls = node.null_count();
         if !(0..=i64::from(i32::MAX)).contains(&length) || !(0..=length).contains(&nulls) {
             return Err(malformed("an array has an invalid length"));
         }
@@ -241,7 +242,8 @@ mod tests {
     /// never a panic.
     #[test]
     fn damaged_messages_are_errors_not_panics() {
-        let (schema, bytes) = (rows().schema(), encoded(&rows()));
+        let schema = rows().schema();
+        let bytes = encoded(&rows());
         let mut refused = 0;
         for position in 0..bytes.len() {
             for value in [0x01, 0x7f, 0xff] {

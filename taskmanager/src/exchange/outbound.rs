@@ -118,7 +118,8 @@ impl Connection {
         if let Some(error) = &lanes.broken {
             return Err(error.clone());
         }
-        let (number, lane) = (lanes.next, Arc::new(Lane::default()));
+        let number = lanes.next;
+        let lane = Arc::new(Lane::default());
         lanes.next =
             number.checked_add(1).ok_or_else(|| Error::unavailable("the exchange has run out of channel numbers"))?;
         lanes.open.insert(number, lane.clone());

@@ -70,7 +70,8 @@ impl Node {
 
     async fn with(name: &str, deploy_timeout: Duration, memory_budget: u64) -> Self {
         let port = Port::reserve().unwrap();
-        let (listener, address) = (port.listen().await.unwrap(), port.to_string());
+        let listener = port.listen().await.unwrap();
+        let address = port.to_string();
         let id = TaskManagerId::new(name).unwrap();
         let memory = MemoryBudget::new(memory_budget);
         let settings = Settings {
@@ -81,7 +82,8 @@ impl Node {
         };
         let plane = Arc::new(DataPlane::new(id.clone(), settings, memory.clone(), Handle::current()));
         let shutdown = CancellationToken::new();
-        let (server, token) = (plane.clone(), shutdown.clone());
+        let server = plane.clone();
+        let token = shutdown.clone();
         tokio::spawn(async move { server.serve(listener, token).await.unwrap() });
         Self { plane, memory, peer: Peer { task_manager: id, address }, shutdown, _port: port }
     }
@@ -102,7 +104,8 @@ impl Node {
 
 #[tokio::test]
 async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
     // Opened before the subtask is deployed on the other side: it waits.
     sender.send(batch(0, 10, 1)).await.unwrap();
@@ -130,7 +133,8 @@ async fn elements_arrive_once_and_in_order_and_the_channel_ends() {
 
 #[tokio::test]
 async fn what_was_sent_last_arrives_though_no_other_channel_is_left() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     for number in 0..100 {
         let mut sender = a.send(&b, attempt_channel(1, number), ROOMY);
         let mut receiver = b.receive(attempt_channel(1, number), ROOMY);
@@ -148,7 +152,8 @@ async fn what_was_sent_last_arrives_though_no_other_channel_is_left() {
 
 #[tokio::test]
 async fn a_stalled_receiver_holds_bounded_memory_and_blocks_no_other_channel() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let mut stalled = b.receive(attempt_channel(1, 0), 1);
     let mut flowing = b.receive(attempt_channel(1, 1), ROOMY);
     let mut to_stalled = a.send(&b, attempt_channel(1, 0), 1);
@@ -185,7 +190,8 @@ async fn a_stalled_receiver_holds_bounded_memory_and_blocks_no_other_channel() {
 
 #[tokio::test]
 async fn a_large_batch_takes_turns_with_small_ones() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let mut large_in = b.receive(attempt_channel(1, 0), ROOMY);
     let mut small_in = b.receive(attempt_channel(1, 1), ROOMY);
     let mut large = a.send(&b, attempt_channel(1, 0), ROOMY);
@@ -204,7 +210,8 @@ async fn a_large_batch_takes_turns_with_small_ones() {
 
 #[tokio::test]
 async fn a_broken_stream_breaks_both_ends_naming_the_peer() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
     let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
     sender.send(batch(0, 1, 1)).await.unwrap();
@@ -234,7 +241,8 @@ async fn a_broken_stream_breaks_both_ends_naming_the_peer() {
 
 #[tokio::test]
 async fn an_end_that_goes_away_breaks_the_other_with_its_reason() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
     let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
     sender.send(batch(0, 1, 1)).await.unwrap();
@@ -273,7 +281,8 @@ async fn refusal(a: &Node, b: &Node, channel: Channel) -> Error {
 
 #[tokio::test]
 async fn a_lower_attempt_is_fenced_whether_it_comes_early_or_late() {
-    let (a, b) = (Node::start("a").await, Node::start("b").await);
+    let a = Node::start("a").await;
+    let b = Node::start("b").await;
     let job = JobId::new("job").unwrap();
     let (early, ()) = tokio::join!(refusal(&a, &b, attempt_channel(1, 0)), async {
         b.plane.begin(&job, Attempt(2));
@@ -287,7 +296,8 @@ async fn a_lower_attempt_is_fenced_whether_it_comes_early_or_late() {
 
 #[tokio::test]
 async fn a_channel_without_a_subtask_times_out_and_one_with_other_columns_is_refused() {
-    let (a, b) = (Node::start("a").await, Node::with("b", Duration::from_millis(1), 1 << 30).await);
+    let a = Node::start("a").await;
+    let b = Node::with("b", Duration::from_millis(1), 1 << 30).await;
     assert_eq!(refusal(&a, &b, attempt_channel(1, 0)).await.code, Code::Timeout);
 
     let other = Arc::new(Schema::new(vec![Field::new("n", DataType::Int64, true)]));
@@ -301,7 +311,8 @@ async fn a_channel_without_a_subtask_times_out_and_one_with_other_columns_is_ref
 
 #[tokio::test]
 async fn what_exceeds_the_memory_budget_fails_its_channel_naming_the_operator() {
-    let (a, b) = (Node::start("a").await, Node::with("b", Duration::from_secs(60), 30_000).await);
+    let a = Node::start("a").await;
+    let b = Node::with("b", Duration::from_secs(60), 30_000).await;
     let mut receiver = b.receive(attempt_channel(1, 0), ROOMY);
     let mut sender = a.send(&b, attempt_channel(1, 0), ROOMY);
     sender.send(batch(0, 1, 10)).await.unwrap();

@@ -114,7 +114,8 @@ impl Host {
         let mut wiring = Wiring { host: self, ends: BTreeMap::new() };
         let wired = plans.into_iter().map(|plan| {
             let cancelled = cancelled.child_token();
-            let (inputs, outputs) = (wiring.inputs(&plan, &cancelled)?, wiring.outputs(&plan, &cancelled)?);
+            let inputs = wiring.inputs(&plan, &cancelled)?;
+            let outputs = wiring.outputs(&plan, &cancelled)?;
             Ok((plan, inputs, outputs, cancelled))
         });
         let wired: Vec<_> = wired.collect::<Result<_>>()?;
@@ -140,8 +141,11 @@ impl Host {
         let source = operators().find(|operator| matches!(operator.spec, OperatorSpec::Source(_)));
         let source = source.and_then(|operator| operator.uid.clone());
         let name = operators().map(|operator| operator.name.as_str()).collect::<Vec<_>>().join(" -> ");
-        let (id, slot) = (plan.id.clone(), plan.slot);
-        let (connectors, events, token) = (self.connectors.clone(), self.events.clone(), cancelled.clone());
+        let id = plan.id.clone();
+        let slot = plan.slot;
+        let connectors = self.connectors.clone();
+        let events = self.events.clone();
+        let token = cancelled.clone();
         let parts = Parts {
             plan,
             inputs,
@@ -158,7 +162,8 @@ impl Host {
         };
         // Whoever reports the end takes it.
         let end = Arc::new(Mutex::new(Some(id)));
-        let (taken, left) = (end.clone(), events.clone());
+        let taken = end.clone();
+        let left = events.clone();
         let (here, gone) = oneshot::channel::<()>();
         let start = move || {
             let task = tokio::task::spawn_local(run(parts, connectors, events.clone(), cancelled));
@@ -170,7 +175,8 @@ impl Host {
             Box::pin(watch) as futures::future::LocalBoxFuture<'static, ()>
         };
         let thread = self.slots.start(slot, Box::new(start))?;
-        let (slots, overdue) = (self.slots.clone(), overdue(token.clone(), CANCEL_TIMEOUT + DROP_TIMEOUT));
+        let slots = self.slots.clone();
+        let overdue = overdue(token.clone(), CANCEL_TIMEOUT + DROP_TIMEOUT);
         self.io.spawn(async move {
             tokio::select! {
                 _ = gone => {}

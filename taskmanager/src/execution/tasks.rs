@@ -257,7 +257,8 @@ impl Tasks {
         let cancelled = CancellationToken::new();
         match self.host.launch(&deployment, &cancelled, &retained) {
             Ok(launched) => {
-                let (taken_over, started) = (subtasks.len(), launched.len());
+                let taken_over = subtasks.len();
+                let started = launched.len();
                 subtasks.extend(launched.into_iter().map(|(id, launched)| (id, Task::new(launched, attempt))));
                 tracing::info!(%job, %attempt, started, taken_over, "attempt deployed");
                 messages.extend(subtasks.iter().map(|(id, task)| FromTaskManager::Status(task.status(id))));
@@ -417,7 +418,9 @@ impl Tasks {
             Some(error) => tracing::warn!(%job, %attempt, %snapshot, code = %error.code, %error, "snapshot failed"),
         }
         if self.host.copies.is_on() {
-            let (copies, job, completed) = (self.host.copies.clone(), job.clone(), failure.is_none());
+            let copies = self.host.copies.clone();
+            let job = job.clone();
+            let completed = failure.is_none();
             // On the job's own thread, so that it follows the writing of the files that it deletes.
             let files = self.attempts.get(&job).map_or(self.host.writers.spare(), |running| &running.files);
             files.spawn_blocking(move || copies.ended(&job, barrier, completed));

@@ -33,7 +33,8 @@ impl ConnectorFactory for Computing {
 
 #[tokio::test]
 async fn the_slot_of_a_cancelled_subtask_that_still_computes_runs_the_next_one() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..10), 1, false);
     let (begun, has_begun) = oneshot::channel();
     let (let_go, until) = std::sync::mpsc::channel();

@@ -13,7 +13,8 @@ fn pairs(attempt: u32, session: &Session) -> ToTaskManager {
 
 fn retain_first_pair(attempt: u32) -> ToTaskManager {
     let subtasks = [0, 1].map(|chain| (ChainId(chain), SubtaskIndex(0))).into();
-    let (job, attempt) = (JobId::new("job").unwrap(), Attempt(attempt));
+    let job = JobId::new("job").unwrap();
+    let attempt = Attempt(attempt);
     ToTaskManager::Retain(RetainSubtasks { term: Term(1), job, attempt, subtasks })
 }
 
@@ -25,7 +26,8 @@ async fn sorted_states(session: &mut Session, count: usize) -> Vec<(u32, u32, u3
 
 #[tokio::test]
 async fn a_pair_that_is_retained_goes_on_as_part_of_the_next_attempt() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..100), 10, true);
     connectors.split("t", "s1", rows(100..200), 10, true);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;
@@ -71,7 +73,8 @@ async fn a_pair_that_is_retained_goes_on_as_part_of_the_next_attempt() {
 
 #[tokio::test]
 async fn a_pair_that_has_ended_cannot_be_retained_and_is_not_started_alone() {
-    let (mut jobmanager, connectors) = (FakeJobManager::start().await, TestConnectors::default());
+    let mut jobmanager = FakeJobManager::start().await;
+    let connectors = TestConnectors::default();
     connectors.split("t", "s0", rows(0..100), 10, true);
     connectors.split("t", "s1", rows(100..200), 10, true);
     let node = Node::start("tm-1", &jobmanager, &connectors).await;

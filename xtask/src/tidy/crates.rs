@@ -294,7 +294,8 @@ fn unused(name: &str, directory: &str, own: &[&Source], called: &str, kind: Opti
 fn names_crate(text: &str, called: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(called).any(|(start, _)| {
-        let (before, after) = (&text[..start], &text[start + called.len()..]);
+        let before = &text[..start];
+        let after = &text[start + called.len()..];
         let is_item = before.ends_with("use ") || before.ends_with("extern crate ");
         !before.ends_with(is_part) && (after.starts_with("::") || is_item && !after.starts_with(is_part))
     })

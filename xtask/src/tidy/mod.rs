@@ -34,8 +34,12 @@ const LEFTOVERS: [(&str, &str); 6] = [
 pub(crate) fn check() -> Result<()> {
     let files = tracked_files()?;
     let mut problems = Vec::new();
-    let (mut metrics, mut fail_points, mut suites) = (BTreeSet::new(), BTreeSet::new(), String::new());
-    let (mut sources, mut pages, mut links) = (Vec::new(), Vec::new(), Vec::new());
+    let mut metrics = BTreeSet::new();
+    let mut fail_points = BTreeSet::new();
+    let mut suites = String::new();
+    let mut sources = Vec::new();
+    let mut pages = Vec::new();
+    let mut links = Vec::new();
     for path in &files {
         if let Ok(target) = std::fs::read_link(run::root().join(path)) {
             links.push(Link { path: path.clone(), target: target.display().to_string() });

@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn what_is_not_there_is_found_and_nothing_else() {
         // Apart, so that this file names no page.
-        let (named, gone) = (concat!("docs", "/a.md"), concat!("docs", "/gone.md"));
+        let named = concat!("docs", "/a.md");
+        let gone = concat!("docs", "/gone.md");
         let files = ["README.md", named, "crates/x/src/lib.rs"].map(str::to_owned);
         let right = "`crates/x/src/lib.rs`, `crates/*/src`, `crates/NAME`, `demo/clicks`, [web](https://x.y/z)\n\
                      ```\ncat crates/x > target/x\n```\n## Two `words`, 3\n[up](../README.md) [here](#two-words-3)\n";

@@ -14,7 +14,8 @@ use crate::{connect, output};
 /// `weir savepoint -d`.
 pub(crate) async fn dispose(global: &Global, snapshot: String, force: bool, wait: &WaitArgs) -> Result<()> {
     let identity = Identity::load(global)?;
-    let (owner, namespace) = (identity.owner(&wait.owner)?, identity.namespace(&wait.namespace)?);
+    let owner = identity.owner(&wait.owner)?;
+    let namespace = identity.namespace(&wait.namespace)?;
     let reply = delete_one(global, snapshot, force, owner, namespace).await?;
     if global.json {
         return output::print_json(&reply_json(&reply));
@@ -26,8 +27,10 @@ pub(crate) async fn dispose(global: &Global, snapshot: String, force: bool, wait
 /// `weir snapshots delete ID…`: each on its own; the first refusal is the command's, the others are printed.
 pub(super) async fn delete(global: &Global, args: DeleteArgs) -> Result<()> {
     let identity = Identity::load(global)?;
-    let (owner, namespace) = (identity.owner(&args.owner)?, identity.namespace(&args.namespace)?);
-    let (mut deleted, mut refusal) = (Vec::new(), None);
+    let owner = identity.owner(&args.owner)?;
+    let namespace = identity.namespace(&args.namespace)?;
+    let mut deleted = Vec::new();
+    let mut refusal = None;
     for snapshot in args.snapshots {
         match delete_one(global, snapshot, args.force, owner.clone(), namespace.clone()).await {
             Ok(reply) if global.json => deleted.push(reply_json(&reply)),
@@ -54,7 +57,8 @@ async fn delete_one(
     owner: String,
     namespace: Option<String>,
 ) -> Result<pb::DeleteSnapshotReply> {
-    let (snapshot, request_id) = (local_path(snapshot)?, connect::request_id());
+    let snapshot = local_path(snapshot)?;
+    let request_id = connect::request_id();
     let request = pb::DeleteSnapshotRequest { request_id, snapshot, force, owner, namespace };
     connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.delete_snapshot(request).await })
         .await

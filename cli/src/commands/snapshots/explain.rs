@@ -57,7 +57,8 @@ fn as_text(explanation: &pb::SnapshotExplanation) -> String {
             text += &format!("! {} did not respond, so its events are missing: {failure}\n", node.name);
         }
         if node.ahead_us != 0 {
-            let (us, way) = (node.ahead_us.unsigned_abs(), if node.ahead_us > 0 { "ahead" } else { "behind" });
+            let us = node.ahead_us.unsigned_abs();
+            let way = if node.ahead_us > 0 { "ahead" } else { "behind" };
             text += &format!("! the clock of {} is {} {way}; its times are corrected\n", node.name, time::micros(us));
         }
     }

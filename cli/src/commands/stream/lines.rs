@@ -272,7 +272,8 @@ impl Lines {
 /// # Errors
 /// `NOT_FOUND` or `IO` if it cannot be read, `MALFORMED_RECORD` for a line that is no text.
 pub(crate) fn read_lines(file: &PathBuf) -> Result<Vec<String>> {
-    let (mut lines, mut texts) = (Lines::of(Some(file), false)?, Vec::new());
+    let mut lines = Lines::of(Some(file), false)?;
+    let mut texts = Vec::new();
     while let Some(Next::Line(mut line, end)) = lines.next()? {
         if end.lines == 1 && line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
@@ -376,7 +377,8 @@ mod tests {
         /// Reads until nothing more comes, however often one looks.
         #[track_caller]
         fn check(&mut self, expected: &[Option<&str>]) {
-            let (mut found, mut silent) = (Vec::new(), 0);
+            let mut found = Vec::new();
+            let mut silent = 0;
             while silent < 2 * LAST_LOOKS {
                 self.look();
                 silent += 1;
@@ -451,7 +453,8 @@ mod tests {
     #[test]
     fn a_followed_file_that_was_renamed_is_read_to_its_end_and_then_the_one_that_has_its_name() {
         let mut log = Log::with("one\n");
-        let (path, renamed) = (log.path(), log.directory.path().join("log.1"));
+        let path = log.path();
+        let renamed = log.directory.path().join("log.1");
         fs::rename(&path, &renamed).unwrap();
         write(&renamed, "two\n");
         log.check(&[Some("one"), Some("two")]);
@@ -558,7 +561,8 @@ mod tests {
         let mut bzip2 = bzip2::write::BzEncoder::new(Vec::new(), bzip2::Compression::fast());
         gzip.write_all(b"{}\n").unwrap();
         bzip2.write_all(b"{}\n").unwrap();
-        let (gzip, bzip2) = (gzip.finish().unwrap(), bzip2.finish().unwrap());
+        let gzip = gzip.finish().unwrap();
+        let bzip2 = bzip2.finish().unwrap();
         for (name, bytes) in [("a.gz", &gzip), ("a.JSONL.GZ", &gzip), ("a.gzip", &gzip), ("a.Bz2", &bzip2)] {
             let path = directory.path().join(name);
             // Two in one, as `cat` makes them.

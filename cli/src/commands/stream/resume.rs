@@ -47,7 +47,9 @@ pub(super) async fn append(global: &Global, args: &AppendArgs, name: &str) -> Re
     let mut feed = target.feed(lines, producer.position())?;
     let before = feed.committed.lines;
     feed.append(&target, producer).await?;
-    let (stream, appended, malformed) = (&target.stream, feed.appended, feed.check.malformed);
+    let stream = &target.stream;
+    let appended = feed.appended;
+    let malformed = feed.check.malformed;
     if global.json {
         let appended = json!({"stream": stream, "records": appended, "before": before, "malformed": malformed});
         return output::print_json(&appended);
@@ -160,7 +162,9 @@ impl Target<'_> {
         let appended = Position::from(position);
         let begin = lines.resume(appended)?;
         if begin != appended {
-            let (name, stream, lines) = (&self.name, &self.stream, appended.lines);
+            let name = &self.name;
+            let stream = &self.stream;
+            let lines = appended.lines;
             let what = format!(
                 "{name} has already appended {lines} lines to {stream}, but the input now has different or \
                      fewer lines"
@@ -351,7 +355,8 @@ mod tests {
 
     #[tokio::test]
     async fn lines_that_a_store_has_lost_are_appended_again_though_their_file_was_rotated() {
-        let (args, directory) = (args(), tempfile::tempdir().unwrap());
+        let args = args();
+        let directory = tempfile::tempdir().unwrap();
         let target = target(&args, &directory).await;
         let mut feed = feed(&args, [line("one", 1), line("two", 2), Next::Anew, line("new", 1)], 0);
 
@@ -366,7 +371,8 @@ mod tests {
 
     #[tokio::test]
     async fn lines_that_a_lost_store_did_not_have_go_to_the_one_that_replaces_it() {
-        let (args, directory) = (args(), tempfile::tempdir().unwrap());
+        let args = args();
+        let directory = tempfile::tempdir().unwrap();
         let target = target(&args, &directory).await;
         let mut feed = feed(&args, [line("two", 2), Next::Anew, line("new", 1)], 1);
 
@@ -382,7 +388,8 @@ mod tests {
 
     #[tokio::test]
     async fn lines_that_were_read_are_committed_when_the_command_is_told_to_end() {
-        let (args, directory) = (args(), tempfile::tempdir().unwrap());
+        let args = args();
+        let directory = tempfile::tempdir().unwrap();
         let target = target(&args, &directory).await;
         let (sender, lines) = mpsc::channel(8);
         for next in [line("one", 1), line("two", 2)] {
@@ -397,7 +404,8 @@ mod tests {
 
     #[tokio::test]
     async fn lines_before_one_that_is_too_long_are_shown() {
-        let (args, directory) = (args(), tempfile::tempdir().unwrap());
+        let args = args();
+        let directory = tempfile::tempdir().unwrap();
         let target = target(&args, &directory).await;
         // The block that it would be alone in has a head.
         let long = "2".repeat(MAX_BLOCK_BYTES - 1);

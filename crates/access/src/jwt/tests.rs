@@ -77,8 +77,10 @@ fn claims_must_be_for_here_and_now() {
 
 #[test]
 fn no_token_chooses_how_it_is_checked() {
-    let (signer, stranger) = (Signer::new("k").unwrap(), Signer::new("k").unwrap());
-    let (issuer, claims) = (issuer(&signer.keys().to_string()), claims(&json!({})));
+    let signer = Signer::new("k").unwrap();
+    let stranger = Signer::new("k").unwrap();
+    let issuer = issuer(&signer.keys().to_string());
+    let claims = claims(&json!({}));
     let unsigned = signer.sign_under(&json!({ "alg": "none" }), &claims);
     let own_key = json!({ "alg": "ES256", "jwk": stranger.keys()["keys"][0] });
     for token in [

@@ -328,7 +328,8 @@ pub trait Catalogue: Send + Sync {
 impl dyn Catalogue + '_ {
     /// What `read` makes of it.
     pub fn read<R>(&self, read: impl FnOnce(&State) -> R) -> Option<R> {
-        let (mut read, mut found) = (Some(read), None);
+        let mut read = Some(read);
+        let mut found = None;
         self.show(&mut |state| found = read.take().map(|read| read(state)));
         found
     }

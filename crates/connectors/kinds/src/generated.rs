@@ -11,7 +11,8 @@ use weir_types::{Error, Result};
 /// Index and count of `split-<index>-of-<count>`.
 pub(crate) fn parse_share(name: &str) -> Option<(u64, u64)> {
     let (index, count) = name.strip_prefix("split-")?.split_once("-of-")?;
-    let (index, count) = (index.parse().ok()?, count.parse().ok()?);
+    let index = index.parse().ok()?;
+    let count = count.parse().ok()?;
     (index < count && count <= SPLITS_MAX).then_some((index, count))
 }
 

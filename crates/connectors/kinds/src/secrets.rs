@@ -37,7 +37,9 @@ fn is_secret(key: &str) -> bool {
 pub fn masked(script: &str) -> String {
     let mut out = String::with_capacity(script.len());
     // The last text in quotes, and what has come since, but for comments.
-    let (mut rest, mut key, mut since) = (script, None, String::new());
+    let mut rest = script;
+    let mut key = None;
+    let mut since = String::new();
     while let Some(begin) = rest.find(['\'', '"', '`', '-', '/']) {
         let (before, from) = rest.split_at(begin);
         // The slashes of an unquoted URL begin no comment.

@@ -280,13 +280,15 @@ impl Column {
         };
         let DataType::Struct(fields) = entries.data_type() else { return Err(self.unknown()) };
         let elements = rows.elements(*length);
-        let (mut keys, mut values) = (key.array(&elements)?, value.array(&elements)?);
+        let mut keys = key.array(&elements)?;
+        let mut values = value.array(&elements)?;
         let converter = RowConverter::new(vec![SortField::new(keys.data_type().clone())])?;
         let comparable = converter.convert_columns(&[Arc::clone(&keys)])?;
         let mut kept = Vec::with_capacity(keys.len());
         let mut ends = Vec::with_capacity(rows.numbers.len() + 1);
         ends.push(0);
-        let (mut seen, mut entry) = (HashSet::new(), 0);
+        let mut seen = HashSet::new();
+        let mut entry = 0;
         for _ in &rows.numbers {
             seen.clear();
             for _ in 0..*length {
@@ -309,8 +311,10 @@ impl Column {
 
 /// Uniform in `0..bound`, from the bits of two draws.
 fn below_wide(high: Draw, low: Draw, bound: u128) -> u128 {
-    let (high, low) = (u128::from(high.0), u128::from(low.0));
-    let (above, below) = (bound >> 64, bound & u128::from(u64::MAX));
+    let high = u128::from(high.0);
+    let low = u128::from(low.0);
+    let above = bound >> 64;
+    let below = bound & u128::from(u64::MAX);
     high * above + ((high * below) >> 64) + ((low * above) >> 64)
 }
 

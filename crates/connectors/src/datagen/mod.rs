@@ -60,7 +60,9 @@ impl DatagenSource {
         let splits = splits.iter().map(split).collect::<Result<Vec<_>>>()?;
         let count = splits.first().map_or(1, |split| split.share.count);
         let table = Draws::new(0, 0).named(&spec.table);
-        let (mut options, mut columns, mut row_bytes) = (Columns::new(&spec.connector.options), Vec::new(), 1);
+        let mut options = Columns::new(&spec.connector.options);
+        let mut columns = Vec::new();
+        let mut row_bytes = 1;
         for field in spec.scan_schema.fields() {
             let values = options.read(field).map_err(|refusal| *refusal.error)?;
             row_bytes += values.bytes();

@@ -46,7 +46,8 @@ impl FakerSource {
     fn new(context: SourceContext) -> Result<Self> {
         let SourceContext { spec, splits, batch_size, io, .. } = context;
         let table = &spec.connector;
-        let (rate, end) = (rows_per_second(table).map_err(|refusal| *refusal.error)?, rows(table)?);
+        let rate = rows_per_second(table).map_err(|refusal| *refusal.error)?;
+        let end = rows(table)?;
         let split = |position: &weir_types::snapshot::SplitPosition| {
             let share = RowShare::parse(&position.split)?;
             Ok(Split::new(share, position, end.map(|rows| share.rows_before(rows))))

@@ -55,7 +55,8 @@ pub(super) fn read_delimited(
     take: impl Fn(Chunk) -> bool,
 ) -> Result<()> {
     let mut input = BufReader::with_capacity(256 << 10, input::unpacked(path)?);
-    let (mut chunk, mut number) = (Chunk::default(), 0_u64);
+    let mut chunk = Chunk::default();
+    let mut number = 0_u64;
     let failed = |number: u64, error: &io::Error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             Error::new(Code::MalformedRecord, format!("unexpected end of file in record {number}"))
@@ -88,7 +89,9 @@ pub(super) fn read_delimited(
 
 /// Appends a record; false at the end of the file.
 fn read_one(input: &mut impl Read, out: &mut Vec<u8>) -> io::Result<bool> {
-    let (mut length, mut place, mut byte) = (0_u64, 0, [0]);
+    let mut length = 0_u64;
+    let mut place = 0;
+    let mut byte = [0];
     loop {
         if place == 0 {
             if input.read(&mut byte)? == 0 {
@@ -119,7 +122,8 @@ mod tests {
     use super::*;
 
     fn read(file: &[u8]) -> Result<Vec<Vec<u8>>, io::ErrorKind> {
-        let (mut input, mut records) = (file, Vec::new());
+        let mut input = file;
+        let mut records = Vec::new();
         loop {
             let mut record = Vec::new();
             if !read_one(&mut input, &mut record).map_err(|error| error.kind())? {

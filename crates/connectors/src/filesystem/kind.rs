@@ -359,7 +359,8 @@ pub fn parts(file: SplitPosition, bytes: u64) -> Vec<SplitPosition> {
 
 /// A path as pairs of a text and the number behind it, which is compared by its length first.
 fn numbers_by_value(path: &str) -> Vec<(String, usize, String)> {
-    let (mut parts, mut rest) = (Vec::new(), path);
+    let mut parts = Vec::new();
+    let mut rest = path;
     while !rest.is_empty() {
         let (text, behind) = rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
         let (number, behind) = behind.split_at(behind.find(|c: char| !c.is_ascii_digit()).unwrap_or(behind.len()));

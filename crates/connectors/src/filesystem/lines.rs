@@ -33,7 +33,8 @@ impl Chunk {
 
     /// The same for lines, as texts, if all of them are UTF-8.
     pub(super) fn texts(&self) -> Option<impl Iterator<Item = &str>> {
-        let (first, last) = (self.records.first()?.0, self.records.last()?.1);
+        let first = self.records.first()?.0;
+        let last = self.records.last()?.1;
         let text = simdutf8::basic::from_utf8(&self.bytes[first..last]).ok()?;
         Some(self.records.iter().map(move |(start, end, _)| &text[start - first..end - first]))
     }
@@ -234,7 +235,8 @@ impl<R: Read> RecordReader<R> {
 
     /// Where the record of CSV ends that begins at `start`, and is seen up to `seen`.
     fn csv_end(&mut self, marks: Marks) -> Option<usize> {
-        let (quote, escape) = (marks.quote.unwrap_or(b'\n'), marks.escape.unwrap_or(b'\n'));
+        let quote = marks.quote.unwrap_or(b'\n');
+        let escape = marks.escape.unwrap_or(b'\n');
         let mut at = self.seen;
         loop {
             // Between the bytes that could hold a line break, or are one, only the last one counts: whether it ends a field.
@@ -333,7 +335,8 @@ mod tests {
     const LINES: Framing = Framing::Lines { has_empty: false };
 
     fn read(text: &str, framing: Framing, skip: u64, lengths: Vec<usize>, records_max: usize) -> Vec<(u64, String)> {
-        let (mut reader, mut found) = (RecordReader::new(text.as_bytes(), framing, skip), Vec::new());
+        let mut reader = RecordReader::new(text.as_bytes(), framing, skip);
+        let mut found = Vec::new();
         for length in lengths.into_iter().cycle() {
             reader.read_bytes = length;
             let Some(chunk) = reader.next_chunk(records_max).unwrap() else { break };

@@ -19,7 +19,8 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
     let spec = &context.spec.table.connector;
     let interval_ms = spec.duration_ms(LOOKUP_RELOAD_INTERVAL, 0)?;
     let root = path(spec)?.to_owned();
-    let (mut read, mut backoff) = (false, Backoff::default());
+    let mut read = false;
+    let mut backoff = Backoff::default();
     loop {
         let begun = Instant::now();
         let table = &context.spec.table.table;

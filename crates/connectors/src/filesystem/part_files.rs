@@ -159,7 +159,8 @@ impl PartFiles {
         if is_there.map_err(|error| self.failed("look for the marker file", &error))? {
             return Ok(());
         }
-        let (table, marker) = (self.table.display(), marker::path(&self.table, family, *attempt));
+        let table = self.table.display();
+        let marker = marker::path(&self.table, family, *attempt);
         let what = format!("{table} is not the same directory as on the JobManager");
         Err(Error::new(Code::FailedPrecondition, what)
             .with_detail(format!("{} was created by the JobManager, but does not exist here", marker.display()))
@@ -194,7 +195,9 @@ impl PartFiles {
         });
         let (file, columns) = begun.map_err(|error| self.failed("create a part file", &error))?;
         self.next.number += 1;
-        let (since, written, waiting) = (Instant::now(), self.writes, Waiting::default());
+        let since = Instant::now();
+        let written = self.writes;
+        let waiting = Waiting::default();
         Ok(Open { file, name, directory, bytes: 0, since, last_write: since, written, waiting, columns })
     }
 
@@ -277,7 +280,8 @@ impl BlockingOutput for PartFiles {
         }
         let closed = std::mem::take(&mut self.closed);
         for (directory, name) in &closed {
-            let (from, to) = (directory.join(name.in_progress()), directory.join(name.prepared(at)));
+            let from = directory.join(name.in_progress());
+            let to = directory.join(name.prepared(at));
             fs::rename(from, to).map_err(|error| self.failed("rename a part file", &error))?;
         }
         // The renames themselves must survive a power failure too.

@@ -34,7 +34,8 @@ fn rows(rows: &[(i64, Option<&str>)]) -> RecordBatch {
 
 /// Paths of all files below a table that are not hidden, in order.
 fn visible(table: &Path) -> Vec<String> {
-    let (mut found, mut directories) = (Vec::new(), vec![PathBuf::new()]);
+    let mut found = Vec::new();
+    let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(table.join(&directory)).unwrap() {
             let path = directory.join(entry.unwrap().file_name());

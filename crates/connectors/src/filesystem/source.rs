@@ -142,13 +142,15 @@ impl FilesystemSource {
         let theirs = path.clone();
         let SplitFile { position, end, .. } = *file;
         let batch_size = self.batch_size.clone();
-        let (reading, columns) = (self.reading, Arc::clone(&self.layout.physical));
+        let reading = self.reading;
+        let columns = Arc::clone(&self.layout.physical);
         let connector = self.connector.clone();
         let io = self.io.clone();
         let lent = self.decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
         // Who clears a directory may be faster than a job that finds new files there. Of a part, others may have been read.
         let may_be_gone = self.is_monitored && file.position == 0 && file.end.is_none();
-        let (table, root) = (self.table.clone(), self.root.clone());
+        let table = self.table.clone();
+        let root = self.root.clone();
         thread::spawn("file", move || {
             let take = |chunk| sender.blocking_send(Ok(Read::Records(chunk))).is_ok();
             let take_rows = |rows, records| sender.blocking_send(Ok(Read::Rows(rows, records))).is_ok();
@@ -190,11 +192,13 @@ impl FilesystemSource {
         decoded.count_losses(&self.table, &self.warnings);
         if decoded.skipped > 0 {
             self.skipped += decoded.skipped as u64;
-            let (skipped, total) = (decoded.skipped, self.skipped);
+            let skipped = decoded.skipped;
+            let total = self.skipped;
             warn!(table = %self.table, file = %path.display(), skipped, total, "malformed records skipped");
         }
         let Decoded { rows, ops, .. } = decoded;
-        let (count, relative) = (rows.num_rows(), &self.files[split].relative);
+        let count = rows.num_rows();
+        let relative = &self.files[split].relative;
         let rows = self.layout.assemble(&rows, |key, data_type| {
             let column = self.metadata.column(key, (path, relative), count)?;
             folders::check_partition_type(key, &column, data_type).map_err(|error| in_file(path, error))?;
@@ -234,7 +238,8 @@ impl Source for FilesystemSource {
                     None => return Ok(SourceEvent::End),
                 },
             };
-            let (split, path) = (open.split, open.path.clone());
+            let split = open.split;
+            let path = open.path.clone();
             // Kept in `self` while waiting, so that dropping this future loses nothing.
             let open = self.current.insert(open);
             if open.chunk.is_none() {

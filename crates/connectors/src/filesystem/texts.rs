@@ -43,7 +43,8 @@ impl Texts {
         let records_in_memory = (VALUES_MAX / self.columns.len().max(1)).max(1);
         loop {
             let records_max = batch_size.rows().min(records_in_memory);
-            let (mut records, mut bytes) = (0, 0);
+            let mut records = 0;
+            let mut bytes = 0;
             while records < records_max
                 && bytes < CHUNK_BYTES
                 && let Some(chunk) = reader.next_chunk(records_max - records).map_err(in_file)?

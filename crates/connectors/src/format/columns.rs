@@ -334,7 +334,8 @@ impl Column {
     /// # Errors
     /// If they are no array, as when there are too many.
     pub(super) fn finish(&mut self) -> Result<ArrayRef, ArrowError> {
-        let (rows, nulls) = (self.nulls.len(), self.nulls.finish());
+        let rows = self.nulls.len();
+        let nulls = self.nulls.finish();
         let data_type = self.field.data_type();
         Ok(match (&mut self.values, data_type) {
             (Values::Booleans(values), _) => Arc::new(BooleanArray::new(values.finish(), nulls)),

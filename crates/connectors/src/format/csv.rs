@@ -170,7 +170,9 @@ impl Lines {
     /// Appends fields to as many columns as there are. Answers how many the record has, and whether the last one is empty.
     fn push_fields(&mut self, record: &str, rows: &mut Rows) -> Result<(usize, bool), DecodeError> {
         let marks = self.options.marks;
-        let (mut next, mut count, mut is_last_empty) = (Some(0), 0, false);
+        let mut next = Some(0);
+        let mut count = 0;
+        let mut is_last_empty = false;
         while let Some(start) = next {
             let mut column = rows.columns.all.get_mut(count);
             count += 1;

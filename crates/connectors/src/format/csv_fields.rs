@@ -127,7 +127,8 @@ impl Marks {
     fn quoted<'a>(self, text: &'a str, unescaped: &mut String) -> Result<(&'a str, Option<&'a str>), DecodeError> {
         unescaped.clear();
         let bytes = text.as_bytes();
-        let (quote, escape) = (self.quote.unwrap_or_default(), self.escape);
+        let quote = self.quote.unwrap_or_default();
+        let escape = self.escape;
         let mut at = 1;
         loop {
             let special = memchr::memchr2(quote, escape.unwrap_or(quote), &bytes[at..]);

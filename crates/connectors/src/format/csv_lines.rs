@@ -125,7 +125,9 @@ fn joined(name: &str, column: &ArrayRef, delimiter: u8, null: &str) -> Result<Ar
     let lists = column.as_list_opt::<i32>();
     let parts = lists.map_or_else(|| column.as_struct().columns(), |lists| std::slice::from_ref(lists.values()));
     let parts: Vec<ArrayRef> = parts.iter().map(widened).collect::<Result<_, _>>().map_err(failed)?;
-    let (mut texts, mut out, mut scratch) = (BinaryBuilder::new(), Vec::new(), String::new());
+    let mut texts = BinaryBuilder::new();
+    let mut out = Vec::new();
+    let mut scratch = String::new();
     let cells = parts.iter().map(|part| match part.as_string_opt() {
         Some(array) => Ok(Cells::Texts { array, are_plain: true }),
         None => Cells::new(part.as_ref(), marks, &OPTIONS),
@@ -204,7 +206,8 @@ impl<'a> Cells<'a> {
             }
             DataType::Utf8 => {
                 let array = column.as_string::<i32>();
-                let (offsets, values) = (array.value_offsets(), array.value_data());
+                let offsets = array.value_offsets();
+                let values = array.value_data();
                 let first = offsets.first().map_or(0, |offset| *offset as usize);
                 let last = offsets.last().map_or(0, |offset| *offset as usize);
                 Self::Texts { array, are_plain: !marks.trims_spaces && is_plain(&values[first..last], marks) }
@@ -233,7 +236,8 @@ impl<'a> Cells<'a> {
             Self::Texts { array, are_plain: true } => out.extend_from_slice(array.value(row).as_bytes()),
             Self::Texts { array, are_plain: false } => push_text(array.value(row).as_bytes(), marks, out)?,
             Self::Times { array, second, shown } => {
-                let (now, ms) = (array.value(row).div_euclid(1000), array.value(row).rem_euclid(1000));
+                let now = array.value(row).div_euclid(1000);
+                let ms = array.value(row).rem_euclid(1000);
                 if *second != Some(now) {
                     *second = Some(now);
                     shown.clear();
@@ -268,7 +272,8 @@ impl<'a> Cells<'a> {
 pub(super) fn is_plain(text: &[u8], marks: Marks) -> bool {
     let Marks { delimiter, quote, escape, has_comments, .. } = marks;
     let comment = if has_comments { b'#' } else { delimiter };
-    let (quote, escape) = (quote.unwrap_or(delimiter), escape.unwrap_or(delimiter));
+    let quote = quote.unwrap_or(delimiter);
+    let escape = escape.unwrap_or(delimiter);
     let special = |byte: &u8| {
         (*byte == delimiter)
             | (*byte == quote)

@@ -143,7 +143,8 @@ impl Objects {
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
         cursor.pass();
-        let (mut member, mut filled) = (0, 0);
+        let mut member = 0;
+        let mut filled = 0;
         loop {
             let (members, of_columns) = columns.usual_members(member, at, cursor);
             (member, filled) = (member + members, filled + of_columns);
@@ -224,7 +225,8 @@ impl Objects {
         cursor: &mut Cursor<'_>,
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
-        let (at, is_object) = (column.len(), cursor.peek() == Some(b'{'));
+        let at = column.len();
+        let is_object = cursor.peek() == Some(b'{');
         let read = match &mut column.values {
             Values::Rows(columns) if is_object => self.object(columns, at, cursor, misfits),
             Values::Maps(entries, _) if is_object => self.entries(entries, cursor, misfits),
@@ -265,7 +267,8 @@ impl Objects {
         misfits: &mut Misfits,
     ) -> Result<(), DecodeError> {
         let [keys, values] = entries;
-        let (first, start) = (keys.len(), *cursor);
+        let first = keys.len();
+        let start = *cursor;
         let mut names = Vec::new();
         cursor.pass();
         while let Some(name) = cursor.name(&mut self.text)? {

@@ -108,7 +108,8 @@ impl<'a> Cursor<'a> {
     /// The place behind this text and a blank, if one follows, and the byte there; none unless the text comes next.
     #[inline(always)]
     pub(super) fn behind(self, expected: &Expected) -> Option<(Self, u8)> {
-        let (bytes, at) = (self.text.as_bytes(), self.at + expected.text.len());
+        let bytes = self.text.as_bytes();
+        let at = self.at + expected.text.len();
         if !expected.begins(&bytes[self.at..]) {
             return None;
         }
@@ -379,7 +380,8 @@ impl<'a> Cursor<'a> {
             return Err(DecodeError::of("not a JSON object"));
         }
         self.pass();
-        let (mut values, mut unescaped) = ([None; N], String::new());
+        let mut values = [None; N];
+        let mut unescaped = String::new();
         while let Some(name) = self.name(&mut unescaped)? {
             let place = names.iter().position(|wanted| *wanted == name);
             let value = self.skip()?;
@@ -433,7 +435,8 @@ fn is_number(word: &[u8]) -> bool {
 
 /// Appends a text that is known to be JSON, without the blanks outside of its strings.
 pub(super) fn push_without_blanks(json: &str, out: &mut String) {
-    let (mut in_string, mut escaped) = (false, false);
+    let mut in_string = false;
+    let mut escaped = false;
     out.extend(json.chars().filter(|next| {
         let kept = in_string || !next.is_ascii_whitespace();
         match next {

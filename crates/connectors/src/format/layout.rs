@@ -33,7 +33,8 @@ enum Column {
 impl Layout {
     /// `metadata` has the metadata columns' places and keys.
     pub(crate) fn new(scan: &SchemaRef, metadata: &BTreeMap<usize, String>) -> Self {
-        let (mut physical, mut columns) = (Vec::new(), Vec::new());
+        let mut physical = Vec::new();
+        let mut columns = Vec::new();
         for (index, field) in scan.fields().iter().enumerate() {
             let decoded = match metadata.get(&index).map(|key| (key, change::metadata::column_name(key))) {
                 None => Arc::clone(field),

@@ -47,7 +47,9 @@ impl Columns {
     /// Nothing in here takes the cursor's address, so that it stays in registers.
     #[inline(always)]
     pub(super) fn usual_members(&mut self, before: usize, rows: usize, cursor: &mut Cursor<'_>) -> (usize, usize) {
-        let (mut here, mut members, mut filled) = (*cursor, 0, 0);
+        let mut here = *cursor;
+        let mut members = 0;
+        let mut filled = 0;
         for (written, member) in self.members.get(before..).unwrap_or_default() {
             let Some((value, first)) = here.behind(written) else { break };
             let behind = match *member {

@@ -380,8 +380,8 @@ impl Decoder {
         let rows = columns.and_then(|columns| {
             RecordBatch::try_new_with_options(std::sync::Arc::clone(&self.schema), columns, &options)
         });
-        let (ops, Tally { origins, skipped, misfits, warnings, .. }) =
-            (std::mem::take(&mut self.rows.ops), std::mem::take(&mut self.tally));
+        let ops = std::mem::take(&mut self.rows.ops);
+        let Tally { origins, skipped, misfits, warnings, .. } = std::mem::take(&mut self.tally);
         let all_inserts = ops.iter().all(|op| *op == RowOp::Insert as u8);
         Ok(Decoded {
             rows: rows.map_err(|error| {

@@ -16,7 +16,8 @@ const FRACTION_DIGITS: i8 = 18;
 
 /// The powers of ten that an `i64` holds.
 const POWERS: [i64; 19] = {
-    let (mut powers, mut place) = ([1; 19], 1);
+    let mut powers = [1; 19];
+    let mut place = 1;
     while place < powers.len() {
         powers[place] = 10 * powers[place - 1];
         place += 1;
@@ -40,7 +41,8 @@ pub(super) fn integer(text: &str) -> Option<i64> {
 #[inline(always)]
 pub(super) fn small_decimal(text: &[u8], precision: u8, scale: i8) -> Option<(i128, usize)> {
     let power = |digits: usize| POWERS.get(digits).copied().map(i128::from);
-    let (scale, (whole, length)) = (usize::try_from(scale).ok()?, scan::integer(text)?);
+    let scale = usize::try_from(scale).ok()?;
+    let (whole, length) = scan::integer(text)?;
     let (fraction, digits) = match &text[length..] {
         [b'.', rest @ ..] if rest.first() != Some(&b'-') => scan::integer(rest)?,
         _ => (0, 0),

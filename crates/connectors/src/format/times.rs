@@ -133,7 +133,8 @@ fn clock(text: &[u8]) -> Option<Clock<'_>> {
     if minutes[2] != b':' {
         return None;
     }
-    let (hour, minute) = (number(&minutes[..2])?, number(&minutes[3..])?);
+    let hour = number(&minutes[..2])?;
+    let minute = number(&minutes[3..])?;
     let (second, nanos, rest) = seconds(rest)?;
     Some(((hour, minute, second), nanos, rest))
 }

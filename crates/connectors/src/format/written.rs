@@ -79,7 +79,8 @@ fn shown(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
         DataType::Map(entry, sorted) => {
             let maps = column.as_map();
             let entries: ArrayRef = shown(&(Arc::new(maps.entries().clone()) as ArrayRef))?;
-            let (entry, offsets) = (typed((entry, &entries)), maps.offsets().clone());
+            let entry = typed((entry, &entries));
+            let offsets = maps.offsets().clone();
             Arc::new(MapArray::try_new(entry, offsets, entries.as_struct().clone(), nulls, *sorted)?)
         }
         _ => {

@@ -53,7 +53,9 @@ fn headers<'a, 'b: 'a>(
     let DataType::Struct(fields) = entry.data_type() else {
         return Err(ArrowError::SchemaError("map entries are not a struct".to_owned()));
     };
-    let (mut names, mut values, mut lengths) = (StringBuilder::new(), BinaryBuilder::new(), Vec::new());
+    let mut names = StringBuilder::new();
+    let mut values = BinaryBuilder::new();
+    let mut lengths = Vec::new();
     for item in items {
         let mut found: Vec<(&str, Option<&[u8]>)> = Vec::new();
         for (name, value) in item.record.headers {

@@ -94,7 +94,8 @@ mod tests {
         let mut newest = of(&[("sink.buffer-flush.max-rows", "3"), ("sink.buffer-flush.interval", "1 s")]).unwrap();
         let record = |key, value| NewRecord { topic: "t", key: Some(key), value, ..NewRecord::default() };
         assert_eq!(newest.due(), None);
-        let (before, interval) = (Instant::now(), Duration::from_secs(1));
+        let before = Instant::now();
+        let interval = Duration::from_secs(1);
         assert!(!newest.keep(&record(b"a", Some(b"1"))));
         let due = newest.due().unwrap();
         assert!((before + interval..=Instant::now() + interval).contains(&due));

@@ -74,7 +74,9 @@ impl Rows {
         let has_deletes = connector.is_upsert() && !connector.has_change_format();
         let prefix = connector.text(KEY_PREFIX).unwrap_or_default();
         let names = if connector.text(KEY_FORMAT).is_some() { key_columns(connector) } else { Vec::new() };
-        let (mut of_values, mut of_keys, mut columns) = (Vec::new(), vec![None; names.len()], Vec::new());
+        let mut of_values = Vec::new();
+        let mut of_keys = vec![None; names.len()];
+        let mut columns = Vec::new();
         for field in layout.physical.fields() {
             let is_mark = has_deletes && field.name() == DELETED_COLUMN;
             let in_key = names.iter().position(|name| name == field.name());
@@ -130,7 +132,8 @@ impl Rows {
             let deletes = self.deleted(items, &dead).await?;
             (rows, from) = merged((&rows, from.unwrap_or_default()), (&deletes, dead))?;
         }
-        let (mut ops, mut skipped) = (decoded.ops, decoded.skipped);
+        let mut ops = decoded.ops;
+        let mut skipped = decoded.skipped;
         if let Some(kept) = self.with_keys(&rows) {
             let lost = kept.false_count();
             skipped += lost;

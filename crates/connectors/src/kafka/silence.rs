@@ -93,9 +93,11 @@ mod tests {
 
     #[test]
     fn a_silent_partition_is_named_once_until_it_brings_something() {
-        let (mut silence, begin) = (Silence::default(), Instant::now());
+        let mut silence = Silence::default();
+        let begin = Instant::now();
         let after = |seconds| begin + Duration::from_secs(seconds);
-        let (a, b) = (TopicPartition::new("t", 0), TopicPartition::new("t", 1));
+        let a = TopicPartition::new("t", 0);
+        let b = TopicPartition::new("t", 1);
         assert_eq!(silence.due(), None);
         silence.ends(&a, begin);
         silence.ends(&b, begin);

@@ -75,7 +75,8 @@ struct Piece {
 
 impl KafkaSink {
     pub(super) fn new(context: &SinkContext) -> Result<Self> {
-        let (spec, connector) = (&context.spec, &context.spec.connector);
+        let spec = &context.spec;
+        let connector = &context.spec.connector;
         let written = ChangeEncoding::of(connector);
         let metadata = |key: &str| spec.metadata.iter().find(|(_, of)| *of == key).map(|(column, _)| *column);
         let keys = key_places(context)?;
@@ -160,7 +161,8 @@ impl KafkaSink {
 
 /// The columns of keys, by their places among those that are written.
 fn key_places(context: &SinkContext) -> Result<Vec<usize>> {
-    let (spec, connector) = (&context.spec, &context.spec.connector);
+    let spec = &context.spec;
+    let connector = &context.spec.connector;
     if connector.text(KEY_FORMAT).is_none() {
         return Ok(Vec::new());
     }

@@ -59,7 +59,9 @@ impl Config {
         };
         let [persons, auctions, bids] =
             PROPORTIONS.map(|(option, default)| bounded(option, default, 0, PROPORTION_MAX));
-        let (persons, auctions, bids) = (persons?, auctions?, bids?);
+        let persons = persons?;
+        let auctions = auctions?;
+        let bids = bids?;
         if persons + auctions + bids == 0 {
             return Err(Error::invalid("the proportions of persons, auctions and bids are all zero"));
         }

@@ -185,7 +185,8 @@ impl Generator {
                 let last = self.config.last_auction(run.epoch);
                 let first = last.saturating_sub(AUCTIONS_IN_FLIGHT);
                 let hot = last / HOT_EVERY * HOT_EVERY + FIRST_AUCTION_ID;
-                let (base, choices) = (first + FIRST_AUCTION_ID, last - first + 1 + ID_LEAD);
+                let base = first + FIRST_AUCTION_ID;
+                let choices = last - first + 1 + ID_LEAD;
                 move |event| {
                     let draw = self.draw(Field::BidAuction, event);
                     if draw.lower(HOT_AUCTION_RATIO) > 0 { hot } else { base + draw.upper(choices) }
@@ -256,7 +257,8 @@ impl Generator {
         let last = self.config.last_person(epoch);
         let active = (last + 1).min(PERSONS_ACTIVE);
         let hot = last / HOT_EVERY * HOT_EVERY + which + FIRST_PERSON_ID;
-        let (base, choices) = (last + 1 - active + FIRST_PERSON_ID, active + ID_LEAD);
+        let base = last + 1 - active + FIRST_PERSON_ID;
+        let choices = active + ID_LEAD;
         move |draw, ratio| if draw.lower(ratio) > 0 { hot } else { base + draw.upper(choices) }
     }
 
@@ -325,7 +327,8 @@ impl Generator {
 
     fn times(&self, kind: Kind, runs: &Runs, nulls: Option<NullBuffer>) -> ArrayRef {
         let rate = self.config.rate;
-        let (whole, part) = ((1000 / rate) as i64, 1000 % rate);
+        let whole = (1000 / rate) as i64;
+        let part = 1000 % rate;
         let mut values = Vec::with_capacity(runs.rows);
         for run in &runs.runs {
             if run.kind != kind {

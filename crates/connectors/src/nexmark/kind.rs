@@ -90,7 +90,8 @@ impl Generator for Nexmark {
     }
 
     fn end(&self, table: &ConnectorSpec, split: &str) -> Result<Option<u64>> {
-        let (split, events) = (NexmarkSplit::parse(split)?, table.integer("events.num", 0)?);
+        let split = NexmarkSplit::parse(split)?;
+        let events = table.integer("events.num", 0)?;
         Ok((events > 0).then(|| split.events_before(events)))
     }
 }
@@ -122,7 +123,8 @@ impl NexmarkSplit {
 
     /// The number, among all events, of the split's event `position`.
     pub fn event_number(self, position: u64) -> u64 {
-        let (block, within) = (position / NEXMARK_BLOCK_EVENTS, position % NEXMARK_BLOCK_EVENTS);
+        let block = position / NEXMARK_BLOCK_EVENTS;
+        let within = position % NEXMARK_BLOCK_EVENTS;
         (block * self.count + self.index) * NEXMARK_BLOCK_EVENTS + within
     }
 

@@ -61,7 +61,8 @@ impl Pool {
     /// Appends one of them.
     #[inline(always)]
     pub(super) fn write(&self, index: u64, out: &mut Vec<u8>) {
-        let (end, len) = (self.ends[index as usize] as usize, self.get(index).len());
+        let end = self.ends[index as usize] as usize;
+        let len = self.get(index).len();
         append(out, &self.bytes[end - len..], len);
     }
 }
@@ -107,7 +108,8 @@ impl Pools {
 
     fn render() -> Self {
         let names = FIRST_NAMES.iter().flat_map(|first| LAST_NAMES.iter().map(move |last| format!("{first} {last}")));
-        let (draws, mut counter) = (Draws::new(0, 0x706f_6f6c), 0);
+        let draws = Draws::new(0, 0x706f_6f6c);
+        let mut counter = 0;
         let mut text = |length_min: u64, lengths: u64, special| {
             counter += 1;
             let length = length_min + draws.at(counter).upper(lengths);

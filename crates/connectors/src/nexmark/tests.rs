@@ -57,7 +57,8 @@ fn splits_of(spec: &SourceSpec, count: u32) -> Vec<SplitPosition> {
 
 /// Everything until the end, and the number of events of every reported step.
 async fn drain(source: &mut NexmarkSource) -> (Vec<RecordBatch>, Vec<(usize, u64)>) {
-    let (mut batches, mut positions) = (Vec::new(), Vec::new());
+    let mut batches = Vec::new();
+    let mut positions = Vec::new();
     loop {
         match source.next().await.unwrap() {
             SourceEvent::Rows { split, rows, next_offset, .. } => {
@@ -78,7 +79,9 @@ async fn read(spec: &SourceSpec, split_count: u32, batch_rows: usize) -> RecordB
 /// Rows in order of event time; event times are unique if the rate is 1,000 a second.
 fn in_order(rows: &RecordBatch) -> RecordBatch {
     let time = |name: &str| rows[name].as_struct()["dateTime"].as_primitive::<TimestampMillisecondType>().clone();
-    let (person, auction, bid) = (time("person"), time("auction"), time("bid"));
+    let person = time("person");
+    let auction = time("auction");
+    let bid = time("bid");
     let mut order: Vec<usize> = (0..rows.num_rows()).collect();
     order.sort_by_key(|&row| match rows["event_type"].as_primitive::<Int32Type>().value(row) {
         0 => person.value(row),
@@ -113,7 +116,8 @@ async fn reading_on_from_any_position_gives_the_rest() {
         position.offset = *offset;
         let rest = drain(&mut source(&spec, vec![position], 70).unwrap()).await.0;
         let later = (taken + 1..all.0.len()).filter(|&step| all.1[step].0 == *split).map(|step| &all.0[step]);
-        let (rest, later) = (concat_batches(&spec.scan_schema, &rest), concat_batches(&spec.scan_schema, later));
+        let rest = concat_batches(&spec.scan_schema, &rest);
+        let later = concat_batches(&spec.scan_schema, later);
         assert_eq!(rest.unwrap(), later.unwrap(), "after {offset} of split {split}");
     }
 }
@@ -268,10 +272,16 @@ async fn filters_equal_filtering_afterwards() {
 #[tokio::test]
 async fn references_point_to_hot_and_to_recent_ids() {
     let rows = read(&spec(&[("events.num", "300000")]), 1, 8192).await;
-    let (mut hot_auctions, mut hot_bidders, mut hot_sellers, mut bids, mut auctions) = (0, 0, 0, 0, 0);
+    let mut hot_auctions = 0;
+    let mut hot_bidders = 0;
+    let mut hot_sellers = 0;
+    let mut bids = 0;
+    let mut auctions = 0;
     for event in 0..300_000_i64 {
-        let (epoch, row) = (event / 50, event as usize);
-        let (last_auction, last_person) = (epoch * 3 + 2, epoch);
+        let epoch = event / 50;
+        let row = event as usize;
+        let last_auction = epoch * 3 + 2;
+        let last_person = epoch;
         let number = |name: &str, field: &str| rows[name].as_struct()[field].as_primitive::<Int64Type>().value(row);
         match event % 50 {
             0 => assert_eq!(number("person", "id"), 1000 + epoch),
@@ -286,7 +296,8 @@ async fn references_point_to_hot_and_to_recent_ids() {
             }
             _ => {
                 bids += 1;
-                let (auction, bidder) = (number("bid", "auction") - 1000, number("bid", "bidder") - 1000);
+                let auction = number("bid", "auction") - 1000;
+                let bidder = number("bid", "bidder") - 1000;
                 hot_auctions += i32::from(auction == last_auction / 100 * 100);
                 hot_bidders += i32::from(bidder == last_person / 100 * 100 + 1);
                 assert!(((last_auction - 100).max(0)..=last_auction + 10).contains(&auction));
@@ -328,7 +339,8 @@ async fn texts_have_the_forms_of_the_suite() {
         );
     }
     let hot = ["Google", "Facebook", "Baidu", "Apple"];
-    let (channels, urls) = (texts("bid", "channel"), texts("bid", "url"));
+    let channels = texts("bid", "channel");
+    let urls = texts("bid", "url");
     let hot_share =
         channels.iter().filter(|channel| hot.contains(&channel.as_str())).count() as f64 / channels.len() as f64;
     assert!((0.49..0.51).contains(&hot_share), "{hot_share}");
@@ -394,7 +406,8 @@ async fn length_histograms_are_as_published() {
 }
 
 fn histogram_row(name: &str, lengths: &[i32]) -> String {
-    let (least, greatest) = (*lengths.iter().min().unwrap(), *lengths.iter().max().unwrap());
+    let least = *lengths.iter().min().unwrap();
+    let greatest = *lengths.iter().max().unwrap();
     let mean = lengths.iter().map(|length| i64::from(*length)).sum::<i64>() as f64 / lengths.len() as f64;
     let mut buckets = [0_usize; 8];
     for length in lengths {

@@ -71,7 +71,8 @@ impl StreamSink {
         let format = stored(&spec.connector);
         let stream = stream(&spec.connector)?;
         let written = ChangeEncoding::of(&spec.connector);
-        let (mut time, mut key_column) = (None, None);
+        let mut time = None;
+        let mut key_column = None;
         for (index, key) in &spec.metadata {
             match key.as_str() {
                 "timestamp" => time = Some(*index),

@@ -140,7 +140,9 @@ impl StreamSource {
         let from = unfinished().map(|partition| (partition.id, Offset(partition.position))).collect();
         let until = unfinished().filter_map(|partition| Some((partition.id, Offset(partition.end?)))).collect();
         let (sender, blocks) = mpsc::channel(BLOCKS_AHEAD);
-        let (theirs, cut, until) = (stream.clone(), StreamCut(from), StreamCut(until));
+        let theirs = stream.clone();
+        let cut = StreamCut(from);
+        let until = StreamCut(until);
         io.spawn(async move {
             if let Err(error) = read(&store_address, &theirs, (format, isolation), cut, until, &sender).await {
                 // Nobody listens if the subtask was cancelled meanwhile.
@@ -225,7 +227,8 @@ impl StreamSource {
                 let values = records.iter().enumerate();
                 let values = values.map(|(index, record)| deletes.get(&index).map_or(record.value, Vec::as_slice));
                 let values: Vec<&[u8]> = values.collect();
-                let (stream, id) = (&self.stream, partition.id);
+                let stream = &self.stream;
+                let id = partition.id;
                 let place = |index: usize| {
                     format!("the record at offset {} of partition {id} of {stream}", first + index as u64)
                 };
@@ -234,7 +237,8 @@ impl StreamSource {
                 decoded.count_losses(&self.table, &self.warnings);
                 if decoded.skipped > 0 {
                     self.skipped += decoded.skipped as u64;
-                    let (skipped, total) = (decoded.skipped, self.skipped);
+                    let skipped = decoded.skipped;
+                    let total = self.skipped;
                     warn!(table = %self.table, partition = %id, skipped, total, "malformed records skipped");
                 }
                 let from = decoded.records.as_deref();

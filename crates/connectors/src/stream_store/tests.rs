@@ -35,7 +35,8 @@ impl TestStore {
     pub(crate) async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let port = Port::reserve().unwrap();
-        let (listener, address) = (port.listen().await.unwrap(), port.to_string());
+        let listener = port.listen().await.unwrap();
+        let address = port.to_string();
         let store = Store::open(StoreConfig::at(directory.path())).unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let served = tokio::spawn(server::serve(listener, store, async move {

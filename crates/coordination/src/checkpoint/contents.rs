@@ -50,7 +50,8 @@ impl Acks {
     /// All of it together.
     pub(super) fn assemble(self, attempt: &RunningAttempt) -> Result<Contents> {
         let mut positions = self.begun;
-        let (mut operators, mut shares) = (Vec::new(), Vec::new());
+        let mut operators = Vec::new();
+        let mut shares = Vec::new();
         for ((chain, index), ack) in self.acks {
             let mut bytes = 0;
             for operator in ack.operators {

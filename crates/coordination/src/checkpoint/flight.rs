@@ -166,7 +166,8 @@ impl InFlight {
                 self.abort(error, out);
             }
             Phase::Aligning => {
-                let (acked, subtasks) = (self.acks.len(), self.reservation.subtasks);
+                let acked = self.acks.len();
+                let subtasks = self.reservation.subtasks;
                 let missing = named(missing);
                 let how_far = format!("{acked} of {subtasks} subtasks acknowledged; missing: {missing}");
                 let error = self.too_late(now, how_far);

@@ -226,7 +226,9 @@ pub struct Contents {
 impl Contents {
     /// What these operators' files add up to; a file that several of them name counts once.
     pub fn of(operators: Vec<OperatorSnapshot>) -> Self {
-        let (mut bytes, mut rows, mut shared) = (0_u64, 0_u64, BTreeMap::new());
+        let mut bytes = 0_u64;
+        let mut rows = 0_u64;
+        let mut shared = BTreeMap::new();
         for file in operators.iter().flat_map(|operator| &operator.files) {
             if file.shared_name().is_none_or(|name| shared.insert(name.to_owned(), file.bytes).is_none()) {
                 bytes = bytes.saturating_add(file.bytes);

@@ -100,7 +100,8 @@ impl Core {
     pub(super) fn suspect(&mut self, turn: &mut Turn<'_>, status: &mut SubtaskStatus) {
         let SubtaskState::Failed(error) = &mut status.state else { return };
         let Some(Facts::StateUnreadable { directory, operator }) = error.facts.as_deref() else { return };
-        let (job, attempt) = (&status.subtask.job, status.subtask.attempt);
+        let job = &status.subtask.job;
+        let attempt = status.subtask.attempt;
         let is_newest = self.scheduler.attempt(job) == Some(attempt);
         let Some(live) = self.jobs.get_mut(job).filter(|_| is_newest) else { return };
         let Some(point) = live.start.point.clone().filter(|point| point.directory == *directory) else { return };
@@ -116,7 +117,8 @@ impl Core {
         let Some(entry) = turn.entry(&snapshot).filter(|_| live.start.suspected.is_none()) else { return };
         tracing::warn!(%job, %attempt, %snapshot, code = %error.code, %error, "could not read the snapshot; verifying it");
         live.start.suspected = Some(snapshot);
-        let (entry, operator) = (Box::new(entry.clone()), operator.clone());
+        let entry = Box::new(entry.clone());
+        let operator = operator.clone();
         turn.act(Effect::Examine { job: job.clone(), entry, operator });
     }
 

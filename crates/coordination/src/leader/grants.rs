@@ -155,7 +155,8 @@ impl Grants {
         let given = account.give();
         if !account.asked.is_empty() && !account.committing {
             account.committing = true;
-            let (bytes, nonce) = (account.total(amount), account.nonce.clone());
+            let bytes = account.total(amount);
+            let nonce = account.nonce.clone();
             let command = Command::Grant { snapshot: snapshot.clone(), nonce, bytes };
             turn.commit(command, Then::Granted(snapshot.clone(), bytes, amount));
         }

@@ -20,7 +20,8 @@ use crate::metadata::{Command, Import};
 
 impl Core {
     pub(super) fn import(&mut self, turn: &mut Turn<'_>, import: Box<Import>, deadline: Millis) {
-        let (job, snapshot) = (import.job.clone(), import.snapshot.clone());
+        let job = import.job.clone();
+        let snapshot = import.snapshot.clone();
         tracing::info!(%snapshot, step = "reserving", from = import.origin.directory, "importing");
         let request = import.request.clone().map(|id| Request {
             id,

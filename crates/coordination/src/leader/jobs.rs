@@ -73,7 +73,8 @@ impl Core {
     }
 
     fn snapshots_config(&self, record: &JobRecord) -> Config {
-        let (checkpoints, savepoints) = (self.config.checkpoint_root.clone(), self.config.savepoint_root.clone());
+        let checkpoints = self.config.checkpoint_root.clone();
+        let savepoints = self.config.savepoint_root.clone();
         Config::new(&record.graph.options, checkpoints, savepoints)
     }
 

@@ -29,7 +29,8 @@ pub(super) struct Policies {
 impl Core {
     /// Deletes what no policy keeps any more, and takes what is due.
     pub(super) fn keep_policies(&mut self, turn: &mut Turn<'_>) {
-        let (now, state) = (turn.now, turn.state);
+        let now = turn.now;
+        let state = turn.state;
         if state.clock.is_ahead_of(now.machine) {
             // What is due is judged when that is in the log.
             return turn.commit(Command::ClocksSetBack, Then::Nothing);

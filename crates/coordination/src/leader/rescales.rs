@@ -87,7 +87,8 @@ impl Core {
             return Err(Error::new(Code::FailedPrecondition, format!("job {job} is already being rescaled")));
         }
         let graph = &turn.state.job(job)?.graph;
-        let (current, least) = (graph.options.parallelism, graph.options.parallelism_min);
+        let current = graph.options.parallelism;
+        let least = graph.options.parallelism_min;
         if let Some(least) = least.filter(|least| to < *least) {
             return Err(Error::invalid(format!("job {job} requires a parallelism of at least {least}"))
                 .with_hint("The minimum is set by the job's option 'parallelism.min'."));

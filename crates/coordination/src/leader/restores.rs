@@ -32,7 +32,8 @@ impl Core {
         let Some(record) = turn.job(job) else { return };
         match live.start.next(turn, job, attempt) {
             Ok(Some(point)) => {
-                let (record, point) = (Box::new(record.clone()), Box::new(point));
+                let record = Box::new(record.clone());
+                let point = Box::new(point);
                 turn.act(Effect::ReadSnapshot { record, attempt, placements, point });
             }
             Ok(None) => self.prepare(turn, job.clone(), attempt, placements, Vec::new()),
@@ -76,7 +77,8 @@ impl Core {
         let restore = point.map(|point| Restore { directory: point.directory.clone(), operators });
         match lay_out(&record, restore, point.is_some_and(|point| point.own)) {
             Ok(prepared) => {
-                let (prepared, retained) = (Box::new(prepared), self.scheduler.retained_by(&job));
+                let prepared = Box::new(prepared);
+                let retained = self.scheduler.retained_by(&job);
                 turn.act(Effect::Prepare { record, attempt, placements, prepared, pins_start, retained });
             }
             Err(error) => self.on_unprepared(turn, job, attempt, error.into()),

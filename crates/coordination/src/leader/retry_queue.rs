@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn what_fails_is_tried_again_ever_later_and_one_try_at_a_time() {
-        let (mut retry_queue, task) = (RetryQueue::default(), RetryTask::Output(JobId::new("job").unwrap()));
+        let mut retry_queue = RetryQueue::default();
+        let task = RetryTask::Output(JobId::new("job").unwrap());
         assert!(retry_queue.begin(task.clone()) && !retry_queue.begin(task.clone()));
         let mut now = Millis(0);
         let pauses: Vec<u64> = (0..5)

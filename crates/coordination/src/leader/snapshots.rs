@@ -290,7 +290,8 @@ impl Core {
 
 fn start_groups(turn: &mut Turn<'_>, job: &JobId, snapshot: SnapshotId) {
     let (Some(record), Some(entry)) = (turn.record(job), turn.entry(&snapshot)) else { return };
-    let (directory, deadline) = (entry.directory.clone(), entry.deadline);
+    let directory = entry.directory.clone();
+    let deadline = entry.deadline;
     let superseded = turn.state.superseded_by_next(job);
     turn.act(Effect::StartGroups { record, snapshot, directory, deadline, superseded });
 }

@@ -50,7 +50,8 @@ impl Cluster {
 
     /// Tells the leader something, and commits what it wants committed. The rest comes back.
     fn tell(&mut self, event: Event) -> Vec<Effect> {
-        let (mut events, mut others) = (VecDeque::from([event]), Vec::new());
+        let mut events = VecDeque::from([event]);
+        let mut others = Vec::new();
         while let Some(event) = events.pop_front() {
             let now = Now { clock: Millis(self.now), machine: Millis(self.now) };
             for effect in self.core.on(now, &self.state, event) {
@@ -124,7 +125,8 @@ fn swept(effect: &Effect) -> Option<SnapshotId> {
 fn a_snapshot_that_an_earlier_leader_has_marked_is_removed_however_often_that_fails() {
     let mut state = State::default();
     run(&mut state, 1, "a", None);
-    let (old, _newest) = (take(&mut state, 2, 1, 1), take(&mut state, 3, 1, 2));
+    let old = take(&mut state, 2, 1, 1);
+    let _newest = take(&mut state, 3, 1, 2);
     delete(&mut state, 4, &old, true).unwrap();
     let mut cluster = Cluster::led(state);
     let effects = cluster.tell(Event::TakeOver);
@@ -144,7 +146,8 @@ fn a_snapshot_that_an_earlier_leader_has_marked_is_removed_however_often_that_fa
 #[test]
 fn an_import_that_an_earlier_leader_was_copying_is_aborted_and_swept() {
     let mut state = State::default();
-    let (snapshot, far) = (SnapshotId::new("sp-import-1").unwrap(), JobId::new("far").unwrap());
+    let snapshot = SnapshotId::new("sp-import-1").unwrap();
+    let far = JobId::new("far").unwrap();
     let origin = Origin {
         cluster: ClusterId::new("far").unwrap(),
         snapshot: SnapshotId::new("sp-far-1").unwrap(),
@@ -229,7 +232,8 @@ fn a_silent_task_manager_is_lost_and_one_whose_connection_broke_comes_back() {
         Effect::SessionOver { is_lost, .. } => Some(*is_lost),
         _ => None,
     };
-    let (task_manager, session) = (TaskManagerId::new("tm").unwrap(), SessionId(1));
+    let task_manager = TaskManagerId::new("tm").unwrap();
+    let session = SessionId(1);
     let closed = Event::SessionClosed { task_manager, session, reason: "it broke".to_owned() };
     assert_eq!(cluster.tell(closed).iter().find_map(over), Some(false));
     assert_eq!(cluster.register(2).iter().find_map(over), None);
@@ -249,7 +253,8 @@ fn split(name: &str) -> SplitPosition {
 
 /// A job whose source has event time and one split, and runs in two subtasks.
 fn reading(state: &mut State) -> JobId {
-    let (id, parallelism) = (job(1), Parallelism::new(2).unwrap());
+    let id = job(1);
+    let parallelism = Parallelism::new(2).unwrap();
     let schema = std::sync::Arc::new(arrow_schema::Schema::empty());
     let expr = ScalarExpr { bytes: Vec::new(), text: String::new() };
     let source = SourceSpec {

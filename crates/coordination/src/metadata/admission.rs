@@ -175,7 +175,8 @@ impl State {
             && limit != QuotaLimits::UNLIMITED
             && !(self.rules >= 1 && matches!(trigger, Trigger::Stop(_)))
         {
-            let (level, dimension) = (level.clone(), QuotaDimension::MinimumInterval);
+            let level = level.clone();
+            let dimension = QuotaDimension::MinimumInterval;
             let used = self.clock.since(now, *last);
             let hint = format!("Try again in {} ms.", limit - used);
             let facts = QuotaExceeded { level, dimension, limit, used, requested: 0 };
@@ -184,7 +185,9 @@ impl State {
         if let (Some(limit), Some(oldest)) = (limits.age_ms, self.oldest_savepoint(level))
             && self.clock.since(now, oldest) > limit
         {
-            let (at, dimension, used) = (level.clone(), QuotaDimension::Age, self.clock.since(now, oldest));
+            let at = level.clone();
+            let dimension = QuotaDimension::Age;
+            let used = self.clock.since(now, oldest);
             let error = QuotaExceeded { level: at, dimension, limit, used, requested: 0 }.into_error();
             let since = Millis(now.0.saturating_sub(limit));
             return Err(self.name_deletable(error, level, Naming::OlderThan(since)));
@@ -256,7 +259,8 @@ impl State {
             Naming::OlderThan(since) => candidates.retain(|entry| entry.admitted_at() < since),
             Naming::Largest => candidates.sort_by_key(|entry| std::cmp::Reverse(entry.charged_bytes)),
         }
-        let (mut named, mut held) = (Vec::new(), None);
+        let mut named = Vec::new();
+        let mut held = None;
         for entry in candidates {
             match self.check_deletable(entry, Care::Asked) {
                 Ok(()) => named.push(entry.id.as_str()),

@@ -161,8 +161,10 @@ impl Drop for EntryMut<'_> {
 impl Index {
     /// Adds an entry to all sums, or takes it out again.
     fn count(&mut self, entry: &SnapshotEntry, add: bool) {
-        let (completed, savepoint) = (entry.state == SnapshotState::Completed, entry.kind == SnapshotKind::Savepoint);
-        let (queued, in_flight) = (entry.state == SnapshotState::Queued, entry.state == SnapshotState::InProgress);
+        let completed = entry.state == SnapshotState::Completed;
+        let savepoint = entry.kind == SnapshotKind::Savepoint;
+        let queued = entry.state == SnapshotState::Queued;
+        let in_flight = entry.state == SnapshotState::InProgress;
         let key = || (entry.barrier, entry.id.clone());
         put(&mut self.queued, queued, add, || entry.id.clone());
         put(&mut self.places, completed, add, || format!("{}/{}", entry.directory, entry.id));
@@ -181,7 +183,8 @@ impl Index {
             let sums = self.levels.entry(level.clone()).or_default();
             put(&mut sums.savepoints, counts, add, || (entry.admitted(), entry.id.clone()));
             put(&mut sums.in_flight, in_flight, add, || entry.id.clone());
-            let (checkpoints, bytes) = (one(completed && !savepoint), u128::from(entry.charged_bytes));
+            let checkpoints = one(completed && !savepoint);
+            let bytes = u128::from(entry.charged_bytes);
             if add {
                 sums.checkpoints += checkpoints;
                 sums.queued += one(queued);

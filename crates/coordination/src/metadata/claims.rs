@@ -53,7 +53,9 @@ impl SnapshotEntry {
     /// Whom it is charged to, if somebody has claimed it.
     pub(super) fn account(&self) -> Option<Account> {
         let Claim { job_name, .. } = self.claim.as_ref()?;
-        let (owner, namespace, job_name) = (self.owner.clone(), self.namespace.clone(), job_name.clone());
+        let owner = self.owner.clone();
+        let namespace = self.namespace.clone();
+        let job_name = job_name.clone();
         Some(Account { owner, namespace, job_name })
     }
 
@@ -198,7 +200,8 @@ impl State {
         let claimed = entry.filter(|_| restore.claim == ClaimMode::Claim);
         let mut needs = Vec::new();
         for level in levels {
-            let (usage, limits) = (self.usage(level), self.quotas.limits(level));
+            let usage = self.usage(level);
+            let limits = self.quotas.limits(level);
             let moved = claimed.filter(|entry| !entry.falls_under(level));
             let one_if = |kind| u64::from(moved.is_some_and(|entry| entry.kind == kind));
             let is_savepoint = moved.is_some_and(|entry| entry.kind == SnapshotKind::Savepoint);
@@ -213,9 +216,11 @@ impl State {
                 }
             };
             need(QuotaDimension::Savepoints, limits.savepoints, usage.savepoints, one_if(SnapshotKind::Savepoint), 0);
-            let (limit, used) = (limits.retained_checkpoints, usage.retained_checkpoints);
+            let limit = limits.retained_checkpoints;
+            let used = usage.retained_checkpoints;
             need(QuotaDimension::RetainedCheckpoints, limit, used, one_if(SnapshotKind::Checkpoint), 1);
-            let (limit, moved) = (limits.bytes, moved.map_or(0, |entry| self.bytes_moving_to(level, entry)));
+            let limit = limits.bytes;
+            let moved = moved.map_or(0, |entry| self.bytes_moving_to(level, entry));
             need(QuotaDimension::Bytes, limit.map(|limit| limit.saturating_sub(reserve)), usage.bytes, moved, bytes);
             need(QuotaDimension::Age, limits.age_ms, 0, age, 0);
         }

@@ -117,7 +117,8 @@ fn gone(kind: ObjectKind, name: &str) -> Error {
 impl State {
     pub(super) fn declare(&mut self, now: Millis, declare: Declare) -> Reply {
         let Declare { request: _, namespace, owner, changes } = declare;
-        let (namespace, owner) = (or_default(namespace), or_default(owner));
+        let namespace = or_default(namespace);
+        let owner = or_default(owner);
         check_namespace(&namespace)?;
         check_owner(&owner)?;
         let grows = changes.iter().any(|change| !matches!(change, DeclarationChange::Drop { .. }));
@@ -141,7 +142,8 @@ mod tests {
     }
 
     fn declare(state: &mut State, namespace: &str, changes: Vec<DeclarationChange>) -> Reply {
-        let (namespace, owner) = (namespace.to_owned(), "ada".to_owned());
+        let namespace = namespace.to_owned();
+        let owner = "ada".to_owned();
         state.apply(Millis(1), Command::Declare(Box::new(Declare { request: None, namespace, owner, changes })))
     }
 

@@ -114,7 +114,8 @@ impl State {
             return Ok(());
         }
         self.check_unneeded(entry)?;
-        let (id, refused) = (&entry.id, |what: String| Error::new(Code::FailedPrecondition, what));
+        let id = &entry.id;
+        let refused = |what: String| Error::new(Code::FailedPrecondition, what);
         if care == Care::Forced {
             return Ok(());
         }
@@ -277,7 +278,8 @@ mod tests {
     }
 
     fn verify(state: &mut State, snapshot: &SnapshotId, damage: Option<Error>) {
-        let (snapshot, findings) = (snapshot.clone(), u64::from(damage.is_some()));
+        let snapshot = snapshot.clone();
+        let findings = u64::from(damage.is_some());
         state.apply(Millis(1), Command::Verified { snapshot, by: Verifier::Request, findings, damage }).unwrap();
     }
 
@@ -319,7 +321,8 @@ mod tests {
     fn pinned_and_last_snapshots_take_force() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
-        let (first, second) = (take(&mut state, 2, 1, 1), take(&mut state, 3, 1, 2));
+        let first = take(&mut state, 2, 1, 1);
+        let second = take(&mut state, 3, 1, 2);
         change(&mut state, 4, 1, JobChange::Finish);
         pin(&mut state, &first, true);
         assert_eq!(refusal(&mut state, &first, false), format!("snapshot {first} is pinned: "));
@@ -392,7 +395,8 @@ mod tests {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         let failed = reserve(&mut state, 2, 1, 1, Trigger::User);
-        let (nonce, failure) = (Nonce("1".to_owned()), Error::new(Code::Timeout, "x"));
+        let nonce = Nonce("1".to_owned());
+        let failure = Error::new(Code::Timeout, "x");
         state.apply(Millis(3), Command::Abort { snapshot: failed.clone(), nonce, failure }).unwrap();
         delete(&mut state, 4, &failed, false).unwrap();
         let unswept: Vec<_> = state.unswept().map(|entry| &entry.id).collect();

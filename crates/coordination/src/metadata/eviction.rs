@@ -174,7 +174,8 @@ mod tests {
 
         // One that is given up while it waits has cost nothing; one for which there can be no room does not wait.
         ask(&mut state, 7, 1, 6, true).unwrap();
-        let (snapshot, nonce) = (savepoint(1, 6), Nonce("6".to_owned()));
+        let snapshot = savepoint(1, 6);
+        let nonce = Nonce("6".to_owned());
         let failure = Error::new(Code::Cancelled, "enough");
         state.apply(Millis(8), Command::Abort { snapshot, nonce, failure }).unwrap();
         assert_eq!(state.snapshots[&savepoint(1, 2)].state, SnapshotState::Completed);
@@ -199,7 +200,8 @@ mod tests {
         assert_eq!(stop(&mut state, 7), Err(Code::QuotaExceeded));
         state.apply(Millis(4), Command::UseRules { rules: RULES }).unwrap();
         assert_eq!(stop(&mut state, 8).unwrap().snapshot, Some(savepoint(1, 8)));
-        let (snapshot, nonce) = (savepoint(1, 8), Nonce("8".to_owned()));
+        let snapshot = savepoint(1, 8);
+        let nonce = Nonce("8".to_owned());
         state.apply(Millis(4), Command::Abort { snapshot, nonce, failure: Error::internal("x") }).unwrap();
         limit(&mut state, "cluster", QuotaLimits { in_flight: Some(1), ..QuotaLimits::default() });
         reserve(&mut state, 5, 1, 5, Trigger::User);

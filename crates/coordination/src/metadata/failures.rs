@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn waiting_is_one_entry_and_no_failure() {
-        let (restart, wait) = (Followed::Restart { delay_ms: 1 }, Followed::Wait { delay_ms: 1 });
+        let restart = Followed::Restart { delay_ms: 1 };
+        let wait = Followed::Wait { delay_ms: 1 };
         let mut failures = Failures::default();
         for (attempt, followed) in (1..).zip([restart, wait, wait, restart, wait]) {
             failures.note(failure(attempt, followed));

@@ -312,7 +312,8 @@ mod tests {
     fn snapshots_are_found_by_id_directory_and_name() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
-        let (first, second) = (take(&mut state, 1, 1, 1), take(&mut state, 2, 1, 2));
+        let first = take(&mut state, 1, 1, 1);
+        let second = take(&mut state, 2, 1, 2);
         rename(&mut state, &first, "nightly");
         let found = |text: &str| state.find_snapshot(text, None).map(|entry| entry.id.clone());
         for text in
@@ -336,7 +337,8 @@ mod tests {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
         run_in(&mut state, 2, "clicks", "other");
-        let (here, there) = (take(&mut state, 1, 1, 1), take(&mut state, 2, 2, 1));
+        let here = take(&mut state, 1, 1, 1);
+        let there = take(&mut state, 2, 2, 1);
         let failed = fail(&mut state, 3, 1, 2, Trigger::User, Code::Timeout);
         [&here, &there, &failed].into_iter().for_each(|snapshot| rename(&mut state, snapshot, "nightly"));
         let found = |text: &str, namespace| state.find_snapshot(text, namespace).map(|entry| entry.id.clone());

@@ -64,7 +64,8 @@ fn submit(state: &mut State, number: u32, name: &str, namespace: &str, restore: 
         allow_duplicates: false,
     };
     state.apply(Millis(1), Command::CreateJob(Box::new(new))).unwrap();
-    let (placements, splits) = (Vec::new(), Vec::new());
+    let placements = Vec::new();
+    let splits = Vec::new();
     let start = StartAttempt {
         job: job(number),
         attempt: Attempt(1),
@@ -131,7 +132,8 @@ pub(crate) fn take(state: &mut State, at: u64, of: u32, number: u64) -> Snapshot
 /// Takes a checkpoint.
 pub(crate) fn checkpoint(state: &mut State, at: u64, of: u32, number: u64) -> SnapshotId {
     let snapshot = snapshot_id(&job(of), SnapshotKind::Checkpoint, BarrierId(number)).unwrap();
-    let (kind, trigger) = (SnapshotKind::Checkpoint, Trigger::Periodic);
+    let kind = SnapshotKind::Checkpoint;
+    let trigger = Trigger::Periodic;
     let reserve = Reserve { snapshot: snapshot.clone(), kind, ..reservation(of, number, trigger) };
     state.apply(Millis(at), Command::Reserve(Box::new(reserve))).unwrap();
     let contents = Contents { bytes: 10, rows: 1, ..Contents::default() };
@@ -143,7 +145,8 @@ pub(crate) fn checkpoint(state: &mut State, at: u64, of: u32, number: u64) -> Sn
 /// Tries to take a savepoint, which fails.
 pub(crate) fn fail(state: &mut State, at: u64, of: u32, number: u64, trigger: Trigger, code: Code) -> SnapshotId {
     let snapshot = reserve(state, at, of, number, trigger);
-    let (nonce, failure) = (Nonce(number.to_string()), Error::new(code, "x"));
+    let nonce = Nonce(number.to_string());
+    let failure = Error::new(code, "x");
     state.apply(Millis(at), Command::Abort { snapshot: snapshot.clone(), nonce, failure }).unwrap();
     state.apply(Millis(at), Command::Swept { snapshot: snapshot.clone() }).unwrap();
     snapshot

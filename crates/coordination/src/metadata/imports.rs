@@ -107,7 +107,8 @@ impl State {
             let message = format!("a job whose id begins with {} already exists", short(&import.job));
             return Err(Error::new(Code::AlreadyExists, message).with_hint("Try again."));
         }
-        let (owner, namespace) = (or_default(import.owner), or_default(import.namespace));
+        let owner = or_default(import.owner);
+        let namespace = or_default(import.namespace);
         check_owner(&owner)?;
         check_namespace(&namespace)?;
         let entry = SnapshotEntry {
@@ -150,7 +151,8 @@ impl State {
             failures: 0,
             first_failed_at: None,
         };
-        let (room, queued) = (self.check_limits(now, &entry, &[]), self.full_level(&entry).is_some());
+        let room = self.check_limits(now, &entry, &[]);
+        let queued = self.full_level(&entry).is_some();
         self.snapshots.insert(entry);
         match room {
             Ok(()) if !queued => self.begin(now, &import.snapshot),

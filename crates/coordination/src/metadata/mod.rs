@@ -246,7 +246,8 @@ impl State {
             restore,
             allow_duplicates,
         } = new;
-        let (owner, namespace) = (or_default(owner), or_default(namespace));
+        let owner = or_default(owner);
+        let namespace = or_default(namespace);
         check_owner(&owner)?;
         check_namespace(&namespace)?;
         if let Some(restore) = &restore {

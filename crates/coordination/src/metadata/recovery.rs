@@ -98,7 +98,8 @@ impl State {
                 if let Err(error) = check_behind(job, Some((&entry.id, entry.barrier))) {
                     return Recovery::Lost(error);
                 }
-                let (directory, snapshot) = (entry.directory.clone(), Some(entry.id.clone()));
+                let directory = entry.directory.clone();
+                let snapshot = Some(entry.id.clone());
                 let taken_as = Some(entry.taken_as().clone());
                 return Recovery::From(RecoveryPoint { directory, snapshot, taken_as, own: true, passed_over });
             };
@@ -107,7 +108,8 @@ impl State {
         if let Some(restore) = &job.restore {
             let entry = restore.snapshot.as_ref().map(|id| self.snapshots.get(id));
             let fault = entry.and_then(|entry| entry.map_or_else(|| Some("it was deleted".to_owned()), |e| e.fault()));
-            let (directory, snapshot) = (restore.directory.clone(), restore.snapshot.clone());
+            let directory = restore.directory.clone();
+            let snapshot = restore.snapshot.clone();
             let taken_as = entry.flatten().map(|entry| entry.taken_as().clone());
             let origin = RecoveryPoint { directory, snapshot, taken_as, own: false, passed_over: Vec::new() };
             if fault.is_none()
@@ -291,7 +293,8 @@ mod tests {
     fn with_nothing_left_the_error_names_all_that_was_tried_even_after_it_was_deleted() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
-        let (first, second) = (take(&mut state, 2, 1, 1), take(&mut state, 3, 1, 2));
+        let first = take(&mut state, 2, 1, 1);
+        let second = take(&mut state, 3, 1, 2);
         damage(&mut state, &first);
         state.apply(Millis(5), Command::CutOff { snapshot: second.clone(), reason: "cut off".to_owned() }).unwrap();
         let Recovery::Lost(error) = recovery(&state, 1) else { panic!("it begins from nothing") };

@@ -122,7 +122,8 @@ mod tests {
     }
 
     fn abort(state: &mut State, number: u64, code: Code) {
-        let (snapshot, nonce) = (savepoint(1, number), Nonce(number.to_string()));
+        let snapshot = savepoint(1, number);
+        let nonce = Nonce(number.to_string());
         state.apply(Millis(9), Command::Abort { snapshot, nonce, failure: Error::new(code, "x") }).unwrap();
     }
 

@@ -52,7 +52,8 @@ mod tests {
     fn what_lay_below_a_directory_lies_below_the_one_that_it_has_become() {
         let mut state = State::default();
         run(&mut state, 1, "clicks", None);
-        let (first, second) = (take(&mut state, 1, 1, 1), take(&mut state, 2, 1, 2));
+        let first = take(&mut state, 1, 1, 1);
+        let second = take(&mut state, 2, 1, 2);
         let place = |state: &mut State, id: &SnapshotId, at: &str| {
             state.snapshots.get_mut(id).unwrap().directory = at.to_owned();
         };

@@ -101,7 +101,8 @@ impl SharedFiles {
     pub(super) fn check(&self, job: &JobId, snapshot: &SnapshotId, files: &[SharedFile]) -> Result<()> {
         let known = self.0.get(job).map(|of_job| &of_job.files);
         for file in files {
-            let (name, record) = (&file.name, known.and_then(|known| known.get(&file.name)));
+            let name = &file.name;
+            let record = known.and_then(|known| known.get(&file.name));
             match (file.is_written_by(snapshot), record) {
                 (true, Some(_)) => return Err(refused(format!("shared file {name} of job {job} already exists"))),
                 (false, record) if record.is_none_or(|record| record.referrers.is_empty()) => {

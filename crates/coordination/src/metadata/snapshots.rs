@@ -106,7 +106,8 @@ impl State {
     pub(super) fn complete(&mut self, now: Millis, completion: Completion) -> Reply {
         let Completion { snapshot, nonce, contents, spares_failed } = completion;
         let entry = self.reservation(&snapshot, &nonce)?;
-        let (job, stops) = (entry.job.clone(), matches!(entry.trigger, Trigger::Stop(_)));
+        let job = entry.job.clone();
+        let stops = matches!(entry.trigger, Trigger::Stop(_));
         match entry.state {
             SnapshotState::InProgress => {}
             SnapshotState::Queued => return Err(Error::fenced(format!("snapshot {snapshot} was never admitted"))),
@@ -242,7 +243,8 @@ impl State {
         entry.failures = 1;
         entry.first_failed_at = Some(entry.triggered_at);
         entry.failure = Some(failure);
-        let (job, imported) = (entry.job.clone(), entry.origin.is_some());
+        let job = entry.job.clone();
+        let imported = entry.origin.is_some();
         drop(entry);
         if imported {
             self.forget_failed_imports();

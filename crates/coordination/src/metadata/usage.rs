@@ -94,9 +94,11 @@ impl State {
 
     /// Which limits a level would exceed already if these were set; none: if those that are set were taken away.
     pub fn would_exceed(&self, now: Millis, level: &QuotaLevel, limits: Option<QuotaLimits>) -> Vec<QuotaExceeded> {
-        let (limits, usage) = (limits.unwrap_or_default().or(self.quotas.defaults.of(level)), self.usage(level));
+        let limits = limits.unwrap_or_default().or(self.quotas.defaults.of(level));
+        let usage = self.usage(level);
         let exceeded = |dimension: QuotaDimension| {
-            let (limit, used) = (limits.get(dimension)?, usage.used(dimension, now)?);
+            let limit = limits.get(dimension)?;
+            let used = usage.used(dimension, now)?;
             let over = used > limit && dimension != QuotaDimension::MinimumInterval;
             over.then(|| QuotaExceeded { level: level.clone(), dimension, limit, used, requested: 0 })
         };

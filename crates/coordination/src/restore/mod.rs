@@ -121,7 +121,8 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
     let (begun, source_plans): (Vec<_>, Vec<_>) = sources
         .into_iter()
         .map(|source| {
-            let (extents, connector) = (extents.get(&source.uid), connector(graph, &source.uid));
+            let extents = extents.get(&source.uid);
+            let connector = connector(graph, &source.uid);
             sources::take_positions(source, &held.operators, connector, extents, subscription)
         })
         .unzip();
@@ -181,7 +182,8 @@ fn operator_plan(
     let subtasks_before =
         if start == OperatorStart::Restored { u32::try_from(parts.len()).unwrap_or(u32::MAX) } else { 0 };
     let none = Vec::new();
-    let (old, new) = (held.tables.get(&uid).unwrap_or(&none), tables.get(&uid).unwrap_or(&none));
+    let old = held.tables.get(&uid).unwrap_or(&none);
+    let new = tables.get(&uid).unwrap_or(&none);
     let tables = if start == OperatorStart::Restored { tables::compare(&parts, old, new) } else { Vec::new() };
     Some(OperatorPlan { uid, name: operator.name.clone(), start, subtasks_before, subtasks, tables })
 }

@@ -92,7 +92,8 @@ pub struct Recovered {
 impl JobPlan {
     /// The plan of a job graph, at a parallelism that need not be the one that it has now.
     pub fn new(job: JobId, graph: &JobGraph, parallelism: Parallelism, recovered: Option<Recovered>) -> Self {
-        let (chains, fed) = (graph.chains(), graph.edges.iter().map(|edge| edge.to).collect::<BTreeSet<_>>());
+        let chains = graph.chains();
+        let fed = graph.edges.iter().map(|edge| edge.to).collect::<BTreeSet<_>>();
         Self {
             job,
             chains: chains.iter().map(|chain| (chain.id, graph.parallelism_max(&chain.operators))).collect(),

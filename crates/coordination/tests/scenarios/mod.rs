@@ -14,7 +14,8 @@ pub(crate) fn replay<Step: FnMut(&[&str], &mut String)>(kind: &str, least: usize
     assert!(files.len() >= least, "the scenarios are gone");
     for file in files {
         let expected = std::fs::read_to_string(&file).unwrap();
-        let (mut actual, mut take) = (String::new(), begin());
+        let mut actual = String::new();
+        let mut take = begin();
         for line in expected.lines() {
             if let Some(step) = line.strip_prefix("> ") {
                 writeln!(actual, "{line}").unwrap();

@@ -54,7 +54,8 @@ impl LocalAggregate {
     /// aggregated.
     pub fn new(spec: &LocalAggregateSpec, input: &SchemaRef, output: SchemaRef) -> Result<Self> {
         let slices = spec.slices.map(|slices| {
-            let (size_ms, offset_ms) = (slices.size_ms, slices.offset_ms);
+            let size_ms = slices.size_ms;
+            let offset_ms = slices.offset_ms;
             let timeline = Timeline::new(&WindowSpec::Tumble { size_ms, offset_ms })?;
             let column = slices.time_column;
             Ok::<_, Error>(Slices { column, name: field(input, column)?.name().clone(), timeline })

@@ -82,7 +82,8 @@ impl Unnest {
         };
         let fulfils = fulfils.as_ref().and_then(|fulfils| fulfils.as_boolean_opt());
         let holds = |place: usize| fulfils.is_some_and(|found| found.is_valid(place) && found.value(place));
-        let (mut chosen, mut place) = (Places::default(), 0);
+        let mut chosen = Places::default();
+        let mut place = 0;
         for row in first..(pending.row + 1).min(pending.batch.len()) {
             let mut matched = row == first && pending.matched;
             while places.rows.get(place).is_some_and(|&of| of as usize == row) {
@@ -119,7 +120,8 @@ impl Unnest {
     /// The output's columns.
     fn rows(&self, Pending { batch, elements, .. }: &Pending, places: &Places) -> Result<RecordBatch> {
         let Places { rows, elements: picked, ordinals } = places;
-        let (rows, picked) = (UInt32Array::from(rows.clone()), UInt32Array::from(picked.clone()));
+        let rows = UInt32Array::from(rows.clone());
+        let picked = UInt32Array::from(picked.clone());
         let mut columns = Vec::with_capacity(self.schema.fields().len());
         for column in &self.spec.input_columns {
             columns.push(take(batch.rows.column(*column), &rows, None).map_err(failed)?);
@@ -184,12 +186,15 @@ impl Operator for Unnest {
 
     fn resume(&mut self, out: &mut dyn Collector) -> Result<Progress> {
         let Some(mut pending) = self.pending.take() else { return Ok(Progress::Done) };
-        let (mut places, column) = (Places::default(), ArrayRef::clone(pending.batch.rows.column(self.spec.column)));
-        let (mut room, first) = (Room::new(self.batch_rows), pending.row);
+        let mut places = Places::default();
+        let column = ArrayRef::clone(pending.batch.rows.column(self.spec.column));
+        let mut room = Room::new(self.batch_rows);
+        let first = pending.row;
         // Where elements are chosen, it is not known yet which rows have none.
         let keeps_empty = self.spec.outer && self.spec.condition.is_none();
         while pending.row < pending.batch.len() && !room.is_full() {
-            let (row, bounds) = (pending.row as u32, &pending.offsets[pending.row..pending.row + 2]);
+            let row = pending.row as u32;
+            let bounds = &pending.offsets[pending.row..pending.row + 2];
             let range = if column.is_valid(pending.row) { bounds[0]..bounds[1] } else { 0..0 };
             let [beside, elements] = &pending.bytes;
             let beside = beside[pending.row] as usize;
@@ -261,7 +266,8 @@ mod tests {
         let found = types.iter().enumerate().map(|(at, found)| Field::new(format!("c{at}"), found.clone(), true));
         let schema =
             Schema::new([Field::new("id", DataType::Int64, false)].into_iter().chain(found).collect::<Vec<_>>());
-        let (input_columns, element_columns) = (vec![0], columns.to_vec());
+        let input_columns = vec![0];
+        let element_columns = columns.to_vec();
         let spec = UnnestSpec { column: 1, outer, input_columns, element_columns, condition };
         let mut out = Collected::default();
         Unnest::new(spec, Arc::new(schema), 3).process(Batch { rows, ops: Some(ops) }, &mut out).unwrap();

@@ -47,7 +47,8 @@ impl Emitted {
 
 /// Gives an operator a batch as its chain does.
 fn drive(operator: &mut dyn Operator, batch: Batch) -> Emitted {
-    let (mut out, mut waiting) = (Emitted::default(), VecDeque::from([batch]));
+    let mut out = Emitted::default();
+    let mut waiting = VecDeque::from([batch]);
     while let Some(batch) = waiting.pop_front() {
         let parts = operator.portion(&batch).unwrap().cut(&batch).unwrap();
         let mut parts = parts.unwrap_or_else(|| vec![batch]).into_iter();
@@ -122,7 +123,10 @@ fn arrays_that_grow_with_their_frames_leave_some_at_a_time() {
 fn a_few_large_groups_among_many_small_ones_leave_one_after_the_other() {
     const LARGE: i64 = 60;
     let aggregates = vec![array_agg()];
-    let (retracting, update_before, window_end, combined) = (false, true, None, false);
+    let retracting = false;
+    let update_before = true;
+    let window_end = None;
+    let combined = false;
     let spec = GroupAggregateSpec { keys: vec![0], aggregates, retracting, update_before, window_end, combined };
     let output =
         Arc::new(Schema::new(vec![Field::new("key", DataType::Int64, false), Field::new("all", texts(), true)]));
@@ -172,7 +176,8 @@ fn a_wide_row_with_many_elements_is_repeated_some_times_at_once() {
         lengths.iter().map(|length| Some("x".repeat(if *length > 1 { 100_000 } else { 1 }))).collect();
     let input = Schema::new(vec![Field::new("text", DataType::Utf8, true), Field::new("list", list, true)]);
     let rows = RecordBatch::try_new(Arc::new(input), vec![Arc::new(texts), Arc::new(lists)]).unwrap();
-    let (input_columns, element_columns) = (vec![0], vec![0]);
+    let input_columns = vec![0];
+    let element_columns = vec![0];
     let spec = UnnestSpec { column: 1, outer: false, input_columns, element_columns, condition: None };
     let output = Schema::new(vec![Field::new("text", DataType::Utf8, true), Field::new("n", DataType::Int64, true)]);
     let out = drive(&mut Unnest::new(spec, Arc::new(output), 8192), Batch::inserts(rows));

@@ -101,7 +101,8 @@ impl SnapshotGrants {
         }
         account.writers += 1;
         account.shares.entry(subtask.clone()).or_default();
-        let (subtask, snapshot) = (subtask.clone(), barrier.snapshot.clone());
+        let subtask = subtask.clone();
+        let snapshot = barrier.snapshot.clone();
         Ok(Arc::new(Writer { grants: Arc::clone(self), subtask, snapshot, given_up: AtomicBool::new(false) }))
     }
 
@@ -168,14 +169,17 @@ impl SnapshotGrants {
             if account.ended.is_none() {
                 for (subtask, share) in &mut account.shares {
                     if let Some((needed, bytes)) = share.ask(anew) {
-                        let (subtask, snapshot) = (subtask.clone(), snapshot.clone());
+                        let subtask = subtask.clone();
+                        let snapshot = snapshot.clone();
                         messages.push(FromTaskManager::GrantWanted(GrantRequest { subtask, snapshot, bytes, needed }));
                     }
                 }
                 return true;
             }
             if account.writers == 0 {
-                let (job, attempt, snapshot) = (account.job.clone(), account.attempt, snapshot.clone());
+                let job = account.job.clone();
+                let attempt = account.attempt;
+                let snapshot = snapshot.clone();
                 messages.push(FromTaskManager::WritersStopped(WritersStopped { job, attempt, snapshot }));
             }
             account.writers > 0

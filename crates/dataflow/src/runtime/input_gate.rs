@@ -252,7 +252,8 @@ pub struct InputGate {
 impl InputGate {
     /// A gate over these channels, all of one input.
     pub fn new(receivers: Vec<ChannelReceiver>) -> Self {
-        let (state, inputs) = (GateState::new(receivers.len()), vec![0; receivers.len()]);
+        let state = GateState::new(receivers.len());
+        let inputs = vec![0; receivers.len()];
         Self { subtask: None, inputs, state, receivers, turn: 0, started: Instant::now(), total_load: Duration::ZERO }
     }
 

@@ -151,7 +151,8 @@ impl MemoryAccount {
         }
         self.budget.spillable.fetch_sub(self.spillable.saturating_sub(spillable.bytes), Ordering::Relaxed);
         (self.held, self.spillable) = (bytes, spillable.bytes);
-        let (used, limit) = (self.budget.used(), self.budget.limit);
+        let used = self.budget.used();
+        let limit = self.budget.limit;
         if !grown || used.saturating_sub(self.budget.spillable.load(Ordering::Relaxed)) <= limit {
             return Ok(());
         }
@@ -222,7 +223,8 @@ impl SnapshotMemory for SnapshotAccount {
         }
         let held = self.held.load(Ordering::Relaxed);
         let MemoryBudget { limit, .. } = *self.budget;
-        let (used, snapshots) = (self.budget.used(), self.budget.used_by_snapshots());
+        let used = self.budget.used();
+        let snapshots = self.budget.used_by_snapshots();
         let message =
             format!("a snapshot of operator {} does not fit into the TaskManager's memory budget", self.operator);
         Err(Error::new(Code::ResourceExhausted, message)

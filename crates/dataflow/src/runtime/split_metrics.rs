@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn of_many_splits_the_silent_ones_and_those_furthest_behind_are_named() {
-        let (splits, start) = (SplitsMetrics::default(), Instant::now());
+        let splits = SplitsMetrics::default();
+        let start = Instant::now();
         for lag in 0..100 {
             splits.add(&format!("lag {lag}"), start).set(Some(lag), 7, (lag > 0).then_some(start));
         }

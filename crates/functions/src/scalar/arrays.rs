@@ -93,18 +93,22 @@ pub(super) const FUNCTIONS: &[Definition] = &[
 ];
 
 fn array_contains(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (lists, wanted) = (Lists::new(arguments, 0)?, Argument::new(arguments, 1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let wanted = Argument::new(arguments, 1)?;
     let converter = lists.converter()?;
-    let (elements, needles) = (lists.rows(&converter)?, wanted.rows(&converter)?);
+    let elements = lists.rows(&converter)?;
+    let needles = wanted.rows(&converter)?;
     let contains = |row| Some(find(&elements, lists.get(row)?, needles.row(wanted.place(row))).is_some());
     let found: BooleanArray = (0..arguments.rows_to_compute()).map(contains).collect();
     arguments.finish(Arc::new(found))
 }
 
 fn array_position(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (lists, wanted) = (Lists::new(arguments, 0)?, Argument::new(arguments, 1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let wanted = Argument::new(arguments, 1)?;
     let converter = lists.converter()?;
-    let (elements, needles) = (lists.rows(&converter)?, wanted.rows(&converter)?);
+    let elements = lists.rows(&converter)?;
+    let needles = wanted.rows(&converter)?;
     let position = |row| {
         let places = lists.get(row).filter(|_| wanted.is_valid(row))?;
         let found = find(&elements, places.clone(), needles.row(wanted.place(row)));
@@ -115,9 +119,11 @@ fn array_position(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn array_remove(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (lists, wanted) = (Lists::new(arguments, 0)?, Argument::new(arguments, 1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let wanted = Argument::new(arguments, 1)?;
     let converter = lists.converter()?;
-    let (elements, needles) = (lists.rows(&converter)?, wanted.rows(&converter)?);
+    let elements = lists.rows(&converter)?;
+    let needles = wanted.rows(&converter)?;
     each(arguments, &lists, |row, places, out| {
         let needle = needles.row(wanted.place(row));
         places.filter(|index| elements.row(*index) != needle).for_each(|index| out.pick(0, index));
@@ -143,7 +149,8 @@ fn each(
 }
 
 fn array_extend(arguments: &Arguments<'_>, behind: bool) -> Result<ColumnarValue> {
-    let (lists, added) = (Lists::new(arguments, 0)?, Argument::new(arguments, 1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let added = Argument::new(arguments, 1)?;
     let mut out = ListWriter::default();
     for row in 0..arguments.rows_to_compute() {
         let places = lists.get(row);
@@ -163,10 +170,14 @@ fn array_extend(arguments: &Arguments<'_>, behind: bool) -> Result<ColumnarValue
 /// Distinct elements of the first array, those that `keep` wants by whether they are in the second one too; and those of
 /// the second one behind them, if `both`.
 fn set(arguments: &Arguments<'_>, keep: fn(bool) -> bool, both: bool) -> Result<ColumnarValue> {
-    let (left, right) = (Lists::new(arguments, 0)?, Lists::new(arguments, 1)?);
+    let left = Lists::new(arguments, 0)?;
+    let right = Lists::new(arguments, 1)?;
     let converter = left.converter()?;
-    let (ours, theirs) = (left.rows(&converter)?, right.rows(&converter)?);
-    let (mut out, mut seen, mut others) = (ListWriter::default(), HashSet::new(), HashSet::new());
+    let ours = left.rows(&converter)?;
+    let theirs = right.rows(&converter)?;
+    let mut out = ListWriter::default();
+    let mut seen = HashSet::new();
+    let mut others = HashSet::new();
     for row in 0..arguments.rows_to_compute() {
         let (Some(first), Some(second)) = (left.get(row), right.get(row)) else {
             out.end_row(false);
@@ -206,7 +217,8 @@ fn array_reverse(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// From one place to another, both included and counted from 1, or back from the end if negative; `zero` is what 0 stands for.
 fn array_slice(arguments: &Arguments<'_>, zero: i64) -> Result<ColumnarValue> {
-    let (lists, starts) = (Lists::new(arguments, 0)?, arguments.numbers::<Int32Type>(1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let starts = arguments.numbers::<Int32Type>(1)?;
     let ends = match arguments.values.len() {
         2 => crate::definition::Numbers::Constant(Some(i32::MAX)),
         _ => arguments.numbers::<Int32Type>(2)?,
@@ -228,7 +240,8 @@ fn array_slice(arguments: &Arguments<'_>, zero: i64) -> Result<ColumnarValue> {
             0 => zero,
             end => end.min(length),
         };
-        let (start, end) = (from_start(start).max(1), end.min(length));
+        let start = from_start(start).max(1);
+        let end = end.min(length);
         for place in start..=end {
             out.pick(0, places.start + (place - 1) as usize);
         }
@@ -242,7 +255,8 @@ fn array_sort(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
     let flag = |index: usize| (index < arguments.values.len()).then(|| column(arguments, index)).transpose();
-    let (ascending, nulls_first) = (flag(1)?, flag(2)?);
+    let ascending = flag(1)?;
+    let nulls_first = flag(2)?;
     let asked = |flags: &Option<arrow::array::ArrayRef>, row: usize, default: bool| match flags {
         None => Some(default),
         Some(flags) => flags.is_valid(row).then(|| flags.as_boolean().value(row)),
@@ -320,13 +334,16 @@ fn only(arguments: &Arguments<'_>, rule: &str) -> Result<ColumnarValue> {
 }
 
 fn array_join(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (lists, delimiter) = (Lists::new(arguments, 0)?, arguments.text(1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let delimiter = arguments.text(1)?;
     // Nulls are left out, or written as the third argument, which must not be null then.
     let replaced = arguments.values.len() > 2;
     let instead = if replaced { arguments.text(2)? } else { Text::Constant(None) };
     let elements = lists.elements().as_string::<i32>();
     texts(arguments, |row, out| {
-        let (places, delimiter, instead) = (lists.get(row)?, delimiter.get(row)?, instead.get(row));
+        let places = lists.get(row)?;
+        let delimiter = delimiter.get(row)?;
+        let instead = instead.get(row);
         if replaced && instead.is_none() {
             return None;
         }

@@ -289,7 +289,8 @@ fn fitting(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
             Arc::new(value.as_primitive::<Decimal128Type>().unary_opt::<_, Int64Type>(whole))
         }
         from if types::is_float(from) => {
-            let (numbers, end) = (arrow_cast(value, &DataType::Float64)?, 2_f64.powi(63));
+            let numbers = arrow_cast(value, &DataType::Float64)?;
+            let end = 2_f64.powi(63);
             let whole = |number: f64| (-end..end).contains(&number).then_some(number as i64);
             Arc::new(numbers.as_primitive::<Float64Type>().unary_opt::<_, Int64Type>(whole))
         }
@@ -303,7 +304,8 @@ fn to_decimal(value: &ArrayRef, precision: u8, scale: i8) -> Result<ArrayRef> {
     let array: PrimitiveArray<Decimal128Type> = match value.data_type() {
         // Products are often written to a column with a digit less, and fit: then nothing is copied.
         DataType::Decimal128(_, from) if *from == scale => {
-            let (digits, end) = (value.as_primitive::<Decimal128Type>(), 10_u128.pow(u32::from(precision)));
+            let digits = value.as_primitive::<Decimal128Type>();
+            let end = 10_u128.pow(u32::from(precision));
             match digits.values().iter().all(|digits| digits.unsigned_abs() < end) {
                 true => digits.clone(),
                 false => digits.unary_opt(|digits| (digits.unsigned_abs() < end).then_some(digits)),
@@ -349,7 +351,8 @@ fn from_decimal(value: &ArrayRef, scale: i8, target: &DataType) -> Result<ArrayR
 
 /// Dates and times without a zone; finer digits are dropped.
 fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
-    let (from, storage) = (value.data_type(), arrow_storage(value)?);
+    let from = value.data_type();
+    let storage = arrow_storage(value)?;
     let counts = storage.as_primitive::<Int64Type>();
     let regroup = |f: &dyn Fn(i64) -> i64, target: &DataType| -> Result<ArrayRef> {
         let moved: ArrayRef = Arc::new(counts.unary::<_, Int64Type>(f));
@@ -359,7 +362,8 @@ fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
         (DataType::Timestamp(from, from_zone), DataType::Timestamp(to, to_zone))
             if from_zone.is_some() == to_zone.is_some() =>
         {
-            let (from, to) = (time::per_second(*from), time::per_second(*to));
+            let from = time::per_second(*from);
+            let to = time::per_second(*to);
             if to >= from {
                 return Ok(arrow_cast(value, target)?);
             }
@@ -370,7 +374,8 @@ fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
             regroup(&|count| count.div_euclid(per_day), target)
         }
         (DataType::Timestamp(from, None), DataType::Time32(to) | DataType::Time64(to)) => {
-            let (from, to) = (time::per_second(*from), time::per_second(*to));
+            let from = time::per_second(*from);
+            let to = time::per_second(*to);
             let of_day = move |count: i64| count.rem_euclid(from * time::DAY);
             regroup(&|count| if to >= from { of_day(count) * (to / from) } else { of_day(count) / (from / to) }, target)
         }
@@ -379,7 +384,8 @@ fn temporal(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
             DataType::Time32(from) | DataType::Time64(from),
             DataType::Time32(to) | DataType::Time64(to) | DataType::Timestamp(to, None),
         ) => {
-            let (from, to) = (time::per_second(*from), time::per_second(*to));
+            let from = time::per_second(*from);
+            let to = time::per_second(*to);
             regroup(&|count| if to >= from { count * (to / from) } else { count / (from / to) }, target)
         }
         (DataType::Date32, DataType::Timestamp(_, None)) => Ok(arrow_cast(value, target)?),

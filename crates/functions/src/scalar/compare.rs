@@ -22,7 +22,8 @@ const fn comparison(name: &'static str, nulls: Nulls, eval: Eval) -> Definition 
 macro_rules! compared {
     ($name:literal, $op:tt) => {
         comparison($name, Nulls::Propagate, |arguments| {
-            let (left, right) = (column(arguments, 0)?, column(arguments, 1)?);
+            let left = column(arguments, 0)?;
+            let right = column(arguments, 1)?;
             let holds = match left.data_type() {
                 DataType::Float32 => compare::<Float32Type>(&left, &right, |left, right| left $op right)?,
                 _ => compare::<Float64Type>(&left, &right, |left, right| left $op right)?,
@@ -69,7 +70,8 @@ fn compare<T: ArrowPrimitiveType>(
     right: &ArrayRef,
     holds: impl Fn(T::Native, T::Native) -> bool,
 ) -> Result<BooleanBuffer> {
-    let (left, right) = (floats::<T>(left)?, floats::<T>(right)?);
+    let left = floats::<T>(left)?;
+    let right = floats::<T>(right)?;
     Ok(BooleanBuffer::collect_bool(left.len(), |row| holds(left.value(row), right.value(row))))
 }
 
@@ -89,7 +91,8 @@ fn equal(left: &ArrayRef, right: &ArrayRef) -> Result<BooleanBuffer> {
 
 /// IS NOT DISTINCT FROM, or its opposite: two nulls are the same, two NaNs are not.
 fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
-    let (left, right) = (column(arguments, 0)?, column(arguments, 1)?);
+    let left = column(arguments, 0)?;
+    let right = column(arguments, 1)?;
     let equal = equal(&left, &right)?;
     let same = BooleanBuffer::collect_bool(left.len(), |row| {
         let same = match (left.is_null(row), right.is_null(row)) {

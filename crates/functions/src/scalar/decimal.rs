@@ -52,7 +52,8 @@ pub(crate) fn rescale(digits: i128, from: i8, to: i8) -> Option<i128> {
     }
     // Beyond all digits: rounds to nothing.
     let Some(factor) = factor else { return Some(0) };
-    let (quotient, remainder) = (digits / factor, digits % factor);
+    let quotient = digits / factor;
+    let remainder = digits % factor;
     let up = remainder.unsigned_abs() >= factor.unsigned_abs().div_ceil(2);
     Some(if up { quotient + digits.signum() } else { quotient })
 }
@@ -147,15 +148,18 @@ fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<Columna
         Some(DataType::Decimal128(_, scale)) => Ok(i32::from(scale)),
         other => exec_err!("decimal arithmetic does not support {other:?}"),
     };
-    let (left_scale, right_scale) = (scale_of(0)?, scale_of(1)?);
+    let left_scale = scale_of(0)?;
+    let right_scale = scale_of(1)?;
     let DataType::Decimal128(precision, result_scale) = *arguments.result else {
         return exec_err!("unexpected result type {} in decimal arithmetic", arguments.result);
     };
-    let (left, right) = (arguments.numbers::<Decimal128Type>(0)?, arguments.numbers::<Decimal128Type>(1)?);
+    let left = arguments.numbers::<Decimal128Type>(0)?;
+    let right = arguments.numbers::<Decimal128Type>(1)?;
     let scale = i32::from(result_scale);
     let aligned = left_scale.max(right_scale);
     let compute = |left: i128, right: i128| -> Option<i128> {
-        let (left, right) = (i256::from_i128(left), i256::from_i128(right));
+        let left = i256::from_i128(left);
+        let right = i256::from_i128(right);
         let align = |value: i256, from: i32| value.checked_mul(power(aligned - from)?);
         let (exact, exact_scale) = match operator {
             Arithmetic::Add => (align(left, left_scale)?.checked_add(align(right, right_scale)?)?, aligned),

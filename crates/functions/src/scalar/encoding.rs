@@ -194,7 +194,8 @@ fn charset(name: &str) -> Result<Charset> {
 
 /// A character that the set does not have becomes `?`.
 fn encoded(arguments: &Arguments<'_>, marks_nothing: bool) -> Result<ColumnarValue> {
-    let (text, charset) = (arguments.text(0)?, arguments.text(1)?);
+    let text = arguments.text(0)?;
+    let charset = arguments.text(1)?;
     bytes(arguments, |row, out| match (text.get(row), charset.get(row)) {
         (Some(""), Some(name)) if !marks_nothing => self::charset(name).map(|_| Some(())),
         (Some(text), Some(charset)) => encode(text, charset, out).map(Some),
@@ -220,7 +221,8 @@ fn encode(text: &str, name: &str, out: &mut Vec<u8>) -> Result<()> {
 }
 
 fn decode(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (value, charsets) = (column(arguments, 0)?, arguments.text(1)?);
+    let value = column(arguments, 0)?;
+    let charsets = arguments.text(1)?;
     let bytes = value.as_binary::<i32>();
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 16);

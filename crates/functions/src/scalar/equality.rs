@@ -27,7 +27,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
 
 /// `=` and `<>`: NULL if either is.
 fn compare(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
-    let (left, right) = (column(arguments, 0)?, column(arguments, 1)?);
+    let left = column(arguments, 0)?;
+    let right = column(arguments, 1)?;
     let equal = equality(&left, &right)?;
     let nulls = NullBuffer::union(left.nulls(), right.nulls());
     let holds = BooleanBuffer::collect_bool(left.len(), |row| equal(row, row) == wanted);
@@ -36,7 +37,8 @@ fn compare(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
 
 /// IS NOT DISTINCT FROM, or its opposite.
 fn same(arguments: &Arguments<'_>, wanted: bool) -> Result<ColumnarValue> {
-    let (left, right) = (column(arguments, 0)?, column(arguments, 1)?);
+    let left = column(arguments, 0)?;
+    let right = column(arguments, 1)?;
     let equal = equality(&left, &right)?;
     let holds = BooleanBuffer::collect_bool(left.len(), |row| equal(row, row) == wanted);
     arguments.finish(Arc::new(BooleanArray::new(holds, None)))
@@ -53,20 +55,27 @@ fn equality(left: &ArrayRef, right: &ArrayRef) -> Result<Equal> {
             Box::new(move |one, other| fields.iter().all(|equal| equal(one, other)))
         }
         (DataType::List(_), DataType::List(_)) => {
-            let (left, right) = (left.as_list::<i32>(), right.as_list::<i32>());
+            let left = left.as_list::<i32>();
+            let right = right.as_list::<i32>();
             let equal = equality(left.values(), right.values())?;
-            let (left, right) = (left.offsets().clone(), right.offsets().clone());
+            let left = left.offsets().clone();
+            let right = right.offsets().clone();
             Box::new(move |one, other| {
-                let (one, other) = (span(&left, one), span(&right, other));
+                let one = span(&left, one);
+                let other = span(&right, other);
                 one.len() == other.len() && one.zip(other).all(|(one, other)| equal(one, other))
             })
         }
         (DataType::Map(..), DataType::Map(..)) => {
-            let (left, right) = (left.as_map(), right.as_map());
-            let (keys, values) = (equality(left.keys(), right.keys())?, equality(left.values(), right.values())?);
-            let (left, right) = (left.offsets().clone(), right.offsets().clone());
+            let left = left.as_map();
+            let right = right.as_map();
+            let keys = equality(left.keys(), right.keys())?;
+            let values = equality(left.values(), right.values())?;
+            let left = left.offsets().clone();
+            let right = right.offsets().clone();
             Box::new(move |one, other| {
-                let (one, other) = (span(&left, one), span(&right, other));
+                let one = span(&left, one);
+                let other = span(&right, other);
                 let found = |entry| other.clone().any(|other| keys(entry, other) && values(entry, other));
                 one.len() == other.len() && one.clone().all(found)
             })
@@ -79,7 +88,8 @@ fn equality(left: &ArrayRef, right: &ArrayRef) -> Result<Equal> {
         }
         (one, other) => return exec_err!("{one} cannot be compared with {other}"),
     };
-    let (left, right) = (left.nulls().cloned(), right.nulls().cloned());
+    let left = left.nulls().cloned();
+    let right = right.nulls().cloned();
     let is_null = |nulls: &Option<NullBuffer>, row| nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
     Ok(Box::new(move |one, other| match (is_null(&left, one), is_null(&right, other)) {
         (false, false) => values(one, other),
@@ -88,7 +98,8 @@ fn equality(left: &ArrayRef, right: &ArrayRef) -> Result<Equal> {
 }
 
 fn floats<T: ArrowPrimitiveType>(left: &ArrayRef, right: &ArrayRef, is_nan: fn(T::Native) -> bool) -> Equal {
-    let (left, right) = (left.as_primitive::<T>().values().clone(), right.as_primitive::<T>().values().clone());
+    let left = left.as_primitive::<T>().values().clone();
+    let right = right.as_primitive::<T>().values().clone();
     Box::new(move |one, other| left[one] == right[other] || (is_nan(left[one]) && is_nan(right[other])))
 }
 
@@ -105,7 +116,8 @@ mod tests {
 
     #[test]
     fn arrays_of_nothing_but_nulls_are_equal_if_they_are_equally_long() {
-        let (element, offsets) = (Field::new("element", DataType::Null, true), OffsetBuffer::from_lengths([1, 1, 2]));
+        let element = Field::new("element", DataType::Null, true);
+        let offsets = OffsetBuffer::from_lengths([1, 1, 2]);
         let arrays: ArrayRef = Arc::new(ListArray::new(element.into(), offsets, Arc::new(NullArray::new(4)), None));
         let equal = equality(&arrays, &arrays).unwrap();
         assert!(equal(0, 1) && !equal(0, 2));

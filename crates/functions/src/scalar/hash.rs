@@ -61,7 +61,8 @@ fn hash<D: Digest>(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// SHA2(text, bits)
 fn sha2_of(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (bytes, bits) = (arguments.octets(0)?, arguments.numbers::<Int32Type>(1)?);
+    let bytes = arguments.octets(0)?;
+    let bits = arguments.numbers::<Int32Type>(1)?;
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 64);
     for row in 0..rows {
@@ -125,7 +126,8 @@ fn hash_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
                 .collect()
         }
         DataType::Decimal128(_, scale) => {
-            let (digits, scale) = (value.as_primitive::<Decimal128Type>(), i32::from(*scale));
+            let digits = value.as_primitive::<Decimal128Type>();
+            let scale = i32::from(*scale);
             digits.iter().map(|digits| digits.map(|digits| of_decimal(digits, scale))).collect()
         }
         // Of a time, milliseconds and what is finer.
@@ -133,7 +135,8 @@ fn hash_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
             let per_ms = per_second(*unit) / 1000;
             let nanos = 1_000_000 / per_ms;
             let code = |count: i64| {
-                let (ms, rest) = (count.div_euclid(per_ms), count.rem_euclid(per_ms) * nanos);
+                let ms = count.div_euclid(per_ms);
+                let rest = count.rem_euclid(per_ms) * nanos;
                 of_long(ms).wrapping_mul(31).wrapping_add(rest as i32)
             };
             longs()?.into_iter().map(|count| count.map(code)).collect()

@@ -61,17 +61,22 @@ fn zone(arguments: &Arguments<'_>) -> Result<Tz> {
 }
 
 fn instant_add(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (step, zone) = (step(arguments)?, zone(arguments)?);
-    let (counts, instants) = (arguments.numbers::<Int64Type>(1)?, Moments::new(&column(arguments, 2)?)?);
+    let step = step(arguments)?;
+    let zone = zone(arguments)?;
+    let counts = arguments.numbers::<Int64Type>(1)?;
+    let instants = Moments::new(&column(arguments, 2)?)?;
     let moved = (0..arguments.rows_to_compute()).map(|row| add(instants.get(row)?, step, counts.get(row)?, zone));
     arguments.finish(moments_as(moved.collect(), arguments.result)?)
 }
 
 fn instant_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (step, zone) = (step(arguments)?, zone(arguments)?);
-    let (from, to) = (Moments::new(&column(arguments, 1)?)?, Moments::new(&column(arguments, 2)?)?);
+    let step = step(arguments)?;
+    let zone = zone(arguments)?;
+    let from = Moments::new(&column(arguments, 1)?)?;
+    let to = Moments::new(&column(arguments, 2)?)?;
     counted(arguments, |row| {
-        let (from, to) = (from.get(row)?, to.get(row)?);
+        let from = from.get(row)?;
+        let to = to.get(row)?;
         if step.is_exact() {
             return step.between(from, to);
         }
@@ -80,7 +85,8 @@ fn instant_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn rounded(arguments: &Arguments<'_>, round: impl Fn(Local, Step, Tz) -> Option<Local>) -> Result<ColumnarValue> {
-    let (step, zone) = (step(arguments)?, zone(arguments)?);
+    let step = step(arguments)?;
+    let zone = zone(arguments)?;
     let instants = Moments::new(&column(arguments, 1)?)?;
     let values = (0..arguments.rows_to_compute()).map(|row| round(instants.get(row)?, step, zone)).collect();
     arguments.finish(moments_as(values, arguments.result)?)
@@ -118,9 +124,12 @@ mod tests {
 
     #[test]
     fn an_hour_that_clocks_show_twice_is_two_hours() {
-        let (berlin, hour, day) = (Tz::Europe__Berlin, Step::Seconds(3600), Step::Seconds(86_400));
+        let berlin = Tz::Europe__Berlin;
+        let hour = Step::Seconds(3600);
+        let day = Step::Seconds(86_400);
         // Clocks show 02:30 both times.
-        let (first, second) = (at("2026-10-25 00:30:00"), at("2026-10-25 01:30:00"));
+        let first = at("2026-10-25 00:30:00");
+        let second = at("2026-10-25 01:30:00");
         assert_eq!(floor(first, hour, berlin), Some(at("2026-10-25 00:00:00")));
         assert_eq!(floor(second, hour, berlin), Some(at("2026-10-25 01:00:00")));
         assert_eq!(add(first, hour, 1, berlin), Some(second));
@@ -132,7 +141,8 @@ mod tests {
     #[test]
     fn an_hour_in_which_clocks_are_set_by_half_an_hour_begins_once() {
         // Clocks on Lord Howe Island go from 02:00 back to 01:30.
-        let (zone, hour) = (Tz::Australia__Lord_Howe, Step::Seconds(3600));
+        let zone = Tz::Australia__Lord_Howe;
+        let hour = Step::Seconds(3600);
         let change = at("2026-04-04 15:00:00");
         assert_eq!(time::to_local(change, zone), Some(at("2026-04-05 01:30:00")));
         assert_eq!(floor(at("2026-04-04 15:15:00"), hour, zone), Some(at("2026-04-04 14:00:00")));

@@ -219,7 +219,9 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn multiset(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let lists = Lists::new(arguments, 0)?;
     let elements = lists.rows(&lists.converter()?)?;
-    let (mut places, mut counts, mut lengths) = (Vec::new(), Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut counts = Vec::new();
+    let mut lengths = Vec::new();
     let mut seen: HashMap<Row<'_>, usize> = HashMap::new();
     for row in 0..arguments.rows_to_compute() {
         seen.clear();
@@ -249,7 +251,8 @@ fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let argument = super::temporal::column(arguments, 0)?;
     let counts = argument.as_map_opt().and_then(|map| Some((map, map.values().as_primitive_opt::<Int32Type>()?)));
     let Some((map, counts)) = counts else { return exec_err!("{} is not a multiset", argument.data_type()) };
-    let (mut places, mut lengths) = (Vec::new(), Vec::with_capacity(map.len()));
+    let mut places = Vec::new();
+    let mut lengths = Vec::with_capacity(map.len());
     for (row, bounds) in map.value_offsets().windows(2).enumerate() {
         let first = places.len();
         for entry in if map.is_valid(row) { bounds[0]..bounds[1] } else { 0..0 } {
@@ -262,7 +265,8 @@ fn elements(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         lengths.push(places.len() - first);
     }
     let elements = take(map.keys(), &UInt32Array::from(places), None)?;
-    let (element, offsets) = (element_field(elements.data_type()), OffsetBuffer::from_lengths(lengths));
+    let element = element_field(elements.data_type());
+    let offsets = OffsetBuffer::from_lengths(lengths);
     arguments.finish(Arc::new(ListArray::try_new(element, offsets, elements, map.nulls().cloned())?))
 }
 
@@ -282,7 +286,8 @@ fn map_union(arguments: &Arguments<'_>, last_first: bool) -> Result<ColumnarValu
     for row in 0..arguments.rows_to_compute() {
         for number in 0..maps.len() {
             let source = if last_first { maps.len() - 1 - number } else { number };
-            let (map, place) = (maps[source], columns[source].place(row));
+            let map = maps[source];
+            let place = columns[source].place(row);
             let offsets = map.value_offsets();
             for index in if map.is_valid(place) { offsets[place]..offsets[place + 1] } else { 0..0 } {
                 if !last_first || !out.has(source, index as usize) {
@@ -298,9 +303,11 @@ fn map_union(arguments: &Arguments<'_>, last_first: bool) -> Result<ColumnarValu
 }
 
 fn map_from_arrays(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (keys, values) = (Lists::new(arguments, 0)?, Lists::new(arguments, 1)?);
+    let keys = Lists::new(arguments, 0)?;
+    let values = Lists::new(arguments, 1)?;
     // Keys and values beside each other, so that one place names both.
-    let (mut key_picks, mut value_picks) = (ListWriter::default(), ListWriter::default());
+    let mut key_picks = ListWriter::default();
+    let mut value_picks = ListWriter::default();
     for row in 0..arguments.rows_to_compute() {
         let (Some(key), Some(value)) = (keys.get(row), values.get(row)) else {
             key_picks.end_row(false);
@@ -335,11 +342,13 @@ fn str_to_map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         true => arguments.text(index),
         false => Ok(Text::Constant(Some(default))),
     };
-    let (pairs, within) = (delimiter(1, ",")?, delimiter(2, "=")?);
+    let pairs = delimiter(1, ",")?;
+    let within = delimiter(2, "=")?;
     let rows = arguments.rows_to_compute();
-    let (mut keys, mut values) =
-        (TextWriter::with_capacity(rows, rows * 16), TextWriter::with_capacity(rows, rows * 16));
-    let (mut lengths, mut valid) = (Vec::with_capacity(rows), Vec::with_capacity(rows));
+    let mut keys = TextWriter::with_capacity(rows, rows * 16);
+    let mut values = TextWriter::with_capacity(rows, rows * 16);
+    let mut lengths = Vec::with_capacity(rows);
+    let mut valid = Vec::with_capacity(rows);
     for row in 0..rows {
         let (Some(text), Some(pairs), Some(within)) = (text.get(row), pairs.get(row), within.get(row)) else {
             lengths.push(0);
@@ -356,7 +365,8 @@ fn str_to_map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         lengths.push(length);
         valid.push(true);
     }
-    let (keys, values) = (keys.finish()?, values.finish()?);
+    let keys = keys.finish()?;
+    let values = values.finish()?;
     let encoded = converter(&DataType::Utf8)?.convert_columns(&[Arc::clone(&keys)])?;
     let mut out = MapWriter::new(vec![&encoded]);
     let mut from = 0;

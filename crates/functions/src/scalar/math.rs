@@ -98,7 +98,8 @@ fn constant_e(_: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn binary(arguments: &Arguments<'_>, f: fn(f64, f64) -> f64) -> Result<ColumnarValue> {
-    let (left, right) = (arguments.numbers::<Float64Type>(0)?, arguments.numbers::<Float64Type>(1)?);
+    let left = arguments.numbers::<Float64Type>(0)?;
+    let right = arguments.numbers::<Float64Type>(1)?;
     let values = (0..arguments.rows_to_compute()).map(|row| Some(f(left.get(row)?, right.get(row)?)));
     arguments.finish(Arc::new(PrimitiveArray::<Float64Type>::from_iter(values.collect::<Vec<_>>())))
 }
@@ -143,7 +144,8 @@ fn divide(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         let quotients: PrimitiveArray<T> = try_binary(left.as_primitive::<T>(), right.as_primitive::<T>(), quotient)?;
         Ok(ColumnarValue::Array(Arc::new(quotients)))
     }
-    let (left, right) = (arguments.array(0)?, arguments.array(1)?);
+    let left = arguments.array(0)?;
+    let right = arguments.array(1)?;
     match left.data_type() {
         DataType::Int8 => quotients::<Int8Type>(&left, &right),
         DataType::Int16 => quotients::<Int16Type>(&left, &right),

@@ -28,7 +28,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         arguments.finish(Arc::new(or_kleene(&within(&value, &low, &high)?, &within(&value, &high, &low)?)?))
     }),
     function("$null_if", &[Param::Any, Param::Any], 2, Returns::Argument(0), Nulls::Maybe, |arguments| {
-        let (value, other) = (column(arguments, 0)?, column(arguments, 1)?);
+        let value = column(arguments, 0)?;
+        let other = column(arguments, 1)?;
         arguments.finish(nullif(&value, &eq(&value, &other)?)?)
     }),
     Definition {

@@ -22,7 +22,8 @@ fn result(types: &[DataType]) -> Option<DataType> {
 
 /// Values that the order leaves equal are sorted by themselves: so nothing depends on the order in which they have come.
 fn ordered(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (lists, letters) = (Lists::new(arguments, 0)?, arguments.text(1)?);
+    let lists = Lists::new(arguments, 0)?;
+    let letters = arguments.text(1)?;
     let Some((rows, values)) = lists.elements().as_struct_opt().and_then(|rows| Some((rows, rows.columns().last()?)))
     else {
         return exec_err!("expected an array of ROWs to sort");

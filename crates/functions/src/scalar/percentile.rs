@@ -80,7 +80,8 @@ fn at(sorted: &[(f64, i64)], fraction: f64) -> Result<f64> {
         return exec_err!("PERCENTILE takes a fraction from 0 to 1, not {fraction}");
     }
     let place = fraction * sorted.last().map_or(0, |(_, count)| count - 1) as f64;
-    let (below, above) = (place.floor(), place.ceil());
+    let below = place.floor();
+    let above = place.ceil();
     let [low, high] = [below, above].map(|place| {
         let before = sorted.partition_point(|(_, count)| *count <= place as i64);
         sorted[before.min(sorted.len() - 1)].0

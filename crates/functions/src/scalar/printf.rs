@@ -75,7 +75,8 @@ fn printf(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn write(format: &str, values: &[Values], row: usize, out: &mut String) -> Option<()> {
-    let (mut rest, mut next) = (format, 0);
+    let mut rest = format;
+    let mut next = 0;
     while let Some((plain, after)) = rest.split_once('%') {
         out.push_str(plain);
         let (spec, after) = Spec::read(after)?;
@@ -269,7 +270,8 @@ fn rounded(number: f64, precision: usize) -> String {
 fn scientific(number: f64, precision: usize) -> String {
     let text = format!("{number:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let (mantissa, exponent) = (rounded(mantissa.parse().unwrap_or(0.0), precision), exponent.parse().unwrap_or(0_i32));
+    let mantissa = rounded(mantissa.parse().unwrap_or(0.0), precision);
+    let exponent = exponent.parse().unwrap_or(0_i32);
     let (mantissa, exponent) =
         if mantissa.starts_with("10") { (rounded(1.0, precision), exponent + 1) } else { (mantissa, exponent) };
     format!("{mantissa}e{exponent:+03}")

@@ -15,7 +15,9 @@ use crate::nulls::NullsBuilder;
 use crate::scan;
 
 pub(super) fn split_index(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, separator, index) = (arguments.text(0)?, arguments.text(1)?, arguments.numbers::<Int32Type>(2)?);
+    let text = arguments.text(0)?;
+    let separator = arguments.text(1)?;
+    let index = arguments.numbers::<Int32Type>(2)?;
     if let (Text::Column(column), Text::Constant(Some(separator)), Numbers::Constant(Some(index))) =
         (text, separator, &index)
         && let ([byte], Ok(index)) = (separator.as_bytes(), usize::try_from(*index))
@@ -27,12 +29,15 @@ pub(super) fn split_index(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// The same part of each text, which is looked for in the bytes of the whole column: those of the next rows fill the window.
 fn split_column(column: &StringArray, separator: u8, index: usize) -> Result<ArrayRef> {
-    let (bytes, rows) = (column.value_data(), column.len());
-    let (mut parts, mut nulls) = (Vec::with_capacity(rows * 16 + BLOCK), NullsBuilder::default());
+    let bytes = column.value_data();
+    let rows = column.len();
+    let mut parts = Vec::with_capacity(rows * 16 + BLOCK);
+    let mut nulls = NullsBuilder::default();
     let mut offsets = Vec::with_capacity(rows + 1);
     offsets.push(0);
     offsets.extend(column.value_offsets().windows(2).map(|ends| {
-        let (text, len) = (&bytes[ends[0] as usize..], (ends[1] - ends[0]) as usize);
+        let text = &bytes[ends[0] as usize..];
+        let len = (ends[1] - ends[0]) as usize;
         let part = scan::part(text, len, separator, index).filter(|_| len > 0);
         nulls.push(part.is_some());
         if let Some(part) = part {
@@ -47,8 +52,9 @@ fn split_column(column: &StringArray, separator: u8, index: usize) -> Result<Arr
 
 /// The separator is the character of a code from 1 to 255.
 pub(super) fn split_index_by_code(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, code, index) =
-        (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?, arguments.numbers::<Int32Type>(2)?);
+    let text = arguments.text(0)?;
+    let code = arguments.numbers::<Int32Type>(1)?;
+    let index = arguments.numbers::<Int32Type>(2)?;
     parts(arguments, |row| {
         let separator = char::from(u8::try_from(code.get(row)?).ok().filter(|code| *code > 0)?);
         part(text.get(row)?, separator.encode_utf8(&mut [0; 4]), usize::try_from(index.get(row)?).ok()?)

@@ -105,7 +105,8 @@ impl Step {
 fn add_months(local: Local, months: i64) -> Option<Local> {
     let (year, month, day) = time::civil_from_days(local.days());
     let total = year.checked_mul(12)?.checked_add(i64::from(month) - 1)?.checked_add(months)?;
-    let (year, month) = (total.div_euclid(12), total.rem_euclid(12) as u32 + 1);
+    let year = total.div_euclid(12);
+    let month = total.rem_euclid(12) as u32 + 1;
     let day = day.min(days_in_month(year, month));
     let seconds = days_from_civil(year, month, day).checked_mul(DAY)? + i64::from(local.second_of_day());
     Some(Local { seconds, nanos: local.nanos })
@@ -118,8 +119,8 @@ fn months_between(from: Local, to: Local) -> i64 {
     if order(to) < order(from) {
         return -months_between(to, from);
     }
-    let ((from_year, from_month, _), (to_year, to_month, _)) =
-        (time::civil_from_days(from.days()), time::civil_from_days(to.days()));
+    let (from_year, from_month, _) = time::civil_from_days(from.days());
+    let (to_year, to_month, _) = time::civil_from_days(to.days());
     let months = (to_year - from_year) * 12 + i64::from(to_month) - i64::from(from_month);
     let passes = add_months(from, months).is_some_and(|moved| order(moved) > order(to));
     months - i64::from(passes)

@@ -258,7 +258,8 @@ fn part_of(unit: &str) -> Result<fn(Local) -> i64> {
 
 /// A part of an interval, beside the larger ones: of 100 hours, 4 are HOUR.
 fn extract_interval(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (unit, interval) = (constant_text(arguments, 0)?, column(arguments, 1)?);
+    let unit = constant_text(arguments, 0)?;
+    let interval = column(arguments, 1)?;
     let (counts, size, of_next) = match interval.data_type() {
         DataType::Duration(_) => {
             let millis = cast(&interval, &DataType::Duration(TimeUnit::Millisecond))?;
@@ -313,7 +314,8 @@ fn timestamp_add(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn timestamp_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let unit = constant_text(arguments, 0)?;
     let Some(step) = Step::of(unit) else { return exec_err!("unit {unit} is not supported for time differences") };
-    let (from, to) = (Moments::new(&column(arguments, 1)?)?, Moments::new(&column(arguments, 2)?)?);
+    let from = Moments::new(&column(arguments, 1)?)?;
+    let to = Moments::new(&column(arguments, 2)?)?;
     counted(arguments, |row| step.between(from.get(row)?, to.get(row)?))
 }
 

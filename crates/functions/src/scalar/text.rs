@@ -52,7 +52,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     })
     .never_fails(),
     function("position", &[], TEXT_2, 2, INT, Nulls::Propagate, |a| {
-        let (what, text) = (a.text(0)?, a.text(1)?);
+        let what = a.text(0)?;
+        let text = a.text(1)?;
         numbers(a, |row| Some(position(text.get(row)?, what.get(row)?, 1)))
     })
     .never_fails(),
@@ -62,14 +63,17 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     function("substring", &["substr"], &[Param::Text, Param::Int, Param::Int], 2, STRING, Nulls::Maybe, substring)
         .never_fails(),
     function("left", &[], TEXT_INT, 2, STRING, Nulls::Propagate, |a| {
-        let (text, count) = (a.text(0)?, a.numbers::<Int32Type>(1)?);
+        let text = a.text(0)?;
+        let count = a.numbers::<Int32Type>(1)?;
         parts(a, |row| Some(prefix(text.get(row)?, usize::try_from(count.get(row)?).unwrap_or(0))))
     })
     .never_fails(),
     function("right", &[], TEXT_INT, 2, STRING, Nulls::Propagate, |a| {
-        let (text, count) = (a.text(0)?, a.numbers::<Int32Type>(1)?);
+        let text = a.text(0)?;
+        let count = a.numbers::<Int32Type>(1)?;
         parts(a, |row| {
-            let (text, count) = (text.get(row)?, usize::try_from(count.get(row)?).unwrap_or(0));
+            let text = text.get(row)?;
+            let count = usize::try_from(count.get(row)?).unwrap_or(0);
             let skipped = length(text).saturating_sub(count);
             Some(&text[prefix(text, skipped).len()..])
         })
@@ -106,7 +110,8 @@ fn cased(arguments: &Arguments<'_>, upper: bool) -> Result<ColumnarValue> {
     let text = arguments.text(0)?;
     if let Text::Column(column) = text {
         let offsets = column.value_offsets();
-        let (first, last) = (offsets.first().copied().unwrap_or(0), offsets.last().copied().unwrap_or(0));
+        let first = offsets.first().copied().unwrap_or(0);
+        let last = offsets.last().copied().unwrap_or(0);
         let bytes = &column.value_data()[first as usize..last as usize];
         if bytes.is_ascii() {
             let bytes = if upper { bytes.to_ascii_uppercase() } else { bytes.to_ascii_lowercase() };
@@ -138,7 +143,8 @@ fn map(arguments: &Arguments<'_>, f: impl Fn(&str, &mut String)) -> Result<Colum
 }
 
 fn compared(arguments: &Arguments<'_>, f: impl Fn(&[u8], &[u8]) -> bool) -> Result<ColumnarValue> {
-    let (left, right) = (arguments.octets(0)?, arguments.octets(1)?);
+    let left = arguments.octets(0)?;
+    let right = arguments.octets(1)?;
     flags(arguments, |row| Some(f(left.get(row)?, right.get(row)?)))
 }
 
@@ -184,7 +190,8 @@ fn char_length(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn locate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (what, text) = (arguments.text(0)?, arguments.text(1)?);
+    let what = arguments.text(0)?;
+    let text = arguments.text(1)?;
     if arguments.values.len() < 3 {
         return numbers(arguments, |row| Some(position(text.get(row)?, what.get(row)?, 1)));
     }
@@ -198,12 +205,14 @@ fn locate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 /// `INSTR(text, part [, from [, nth]])`: where the nth occurrence begins, counted from a position on, or back from one
 /// that is negative. Occurrences may overlap.
 fn instr(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, what) = (arguments.text(0)?, arguments.text(1)?);
+    let text = arguments.text(0)?;
+    let what = arguments.text(1)?;
     let number = |index: usize| match arguments.values.len() > index {
         true => arguments.numbers::<Int32Type>(index),
         false => Ok(Numbers::Constant(Some(1))),
     };
-    let (from, nth) = (number(2)?, number(3)?);
+    let from = number(2)?;
+    let nth = number(3)?;
     let mut positions = Vec::with_capacity(arguments.rows_to_compute());
     for row in 0..arguments.rows_to_compute() {
         positions.push(match (text.get(row), what.get(row), from.get(row), nth.get(row)) {
@@ -240,13 +249,15 @@ fn occurrence(text: &str, what: &str, from: i32, nth: i32) -> i32 {
 }
 
 fn substring(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, from) = (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?);
+    let text = arguments.text(0)?;
+    let from = arguments.numbers::<Int32Type>(1)?;
     let count = match arguments.values.len() {
         2 => None,
         _ => Some(arguments.numbers::<Int32Type>(2)?),
     };
     parts(arguments, |row| {
-        let (text, from) = (text.get(row)?, from.get(row)?);
+        let text = text.get(row)?;
+        let from = from.get(row)?;
         let count = match &count {
             None => i32::MAX,
             Some(count) => count.get(row)?,
@@ -270,15 +281,18 @@ fn substring(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 const LENGTH_MAX: usize = 64 << 20;
 
 fn repeat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, count) = (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?);
+    let text = arguments.text(0)?;
+    let count = arguments.numbers::<Int32Type>(1)?;
     let mut too_long = false;
     let result = texts(arguments, |row, out| {
-        let (text, count) = (text.get(row)?, usize::try_from(count.get(row)?).unwrap_or(0));
+        let text = text.get(row)?;
+        let count = usize::try_from(count.get(row)?).unwrap_or(0);
         if text.len().saturating_mul(count) > LENGTH_MAX {
             too_long = true;
             return None;
         }
-        let (start, end) = (out.len(), out.len() + text.len() * count);
+        let start = out.len();
+        let end = out.len() + text.len() * count;
         if count > 0 {
             out.push_str(text);
         }
@@ -293,9 +307,13 @@ fn repeat(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, from, to) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
+    let text = arguments.text(0)?;
+    let from = arguments.text(1)?;
+    let to = arguments.text(2)?;
     texts(arguments, |row, out| {
-        let (text, from, to) = (text.get(row)?, from.get(row)?, to.get(row)?);
+        let text = text.get(row)?;
+        let from = from.get(row)?;
+        let to = to.get(row)?;
         // As in Java, an empty text is found before every character and at the end.
         let mut last = 0;
         for (at, found) in text.match_indices(from) {
@@ -309,11 +327,14 @@ fn replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn pad(arguments: &Arguments<'_>, left: bool) -> Result<ColumnarValue> {
-    let (text, width, with) = (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?, arguments.text(2)?);
+    let text = arguments.text(0)?;
+    let width = arguments.numbers::<Int32Type>(1)?;
+    let with = arguments.text(2)?;
     let mut too_long = false;
     let result = texts(arguments, |row, out| {
         // Nothing to pad with is NULL, even where nothing has to be padded.
-        let (text, with) = (text.get(row)?, with.get(row).filter(|with| !with.is_empty())?);
+        let text = text.get(row)?;
+        let with = with.get(row).filter(|with| !with.is_empty())?;
         let width = usize::try_from(width.get(row)?).ok()?;
         let present = length(text);
         if present >= width {
@@ -340,7 +361,8 @@ fn trim(arguments: &Arguments<'_>, start: bool, end: bool) -> Result<ColumnarVal
     let text = arguments.text(0)?;
     let what = if arguments.values.len() > 1 { arguments.text(1)? } else { Text::Constant(Some(" ")) };
     parts(arguments, |row| {
-        let (mut text, what) = (text.get(row)?, what.get(row)?);
+        let mut text = text.get(row)?;
+        let what = what.get(row)?;
         let is_trimmed = |character: char| what.contains(character);
         if start {
             text = text.trim_start_matches(is_trimmed);
@@ -353,13 +375,17 @@ fn trim(arguments: &Arguments<'_>, start: bool, end: bool) -> Result<ColumnarVal
 }
 
 fn overlay(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, with, from) = (arguments.text(0)?, arguments.text(1)?, arguments.numbers::<Int32Type>(2)?);
+    let text = arguments.text(0)?;
+    let with = arguments.text(1)?;
+    let from = arguments.numbers::<Int32Type>(2)?;
     let count = match arguments.values.len() {
         3 => None,
         _ => Some(arguments.numbers::<Int32Type>(3)?),
     };
     texts(arguments, |row, out| {
-        let (text, with, from) = (text.get(row)?, with.get(row)?, from.get(row)?);
+        let text = text.get(row)?;
+        let with = with.get(row)?;
+        let from = from.get(row)?;
         let count = match &count {
             Some(count) => count.get(row)?,
             None => length(with) as i32,

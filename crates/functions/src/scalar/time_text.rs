@@ -122,7 +122,8 @@ fn format(arguments: &Arguments<'_>, shown: impl Fn(Local) -> Option<(Local, i64
     };
     // Rows that follow one another mostly show the same day or hour: its text is made once.
     let steady = pattern.steady_seconds();
-    let (mut text, mut written) = (String::new(), None);
+    let mut text = String::new();
+    let mut written = None;
     for row in 0..rows {
         let Some((local, offset)) = moments.get(row).and_then(&shown) else {
             writer.push(None);
@@ -239,10 +240,13 @@ fn unix_timestamp(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn convert_tz(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, from, to) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
+    let text = arguments.text(0)?;
+    let from = arguments.text(1)?;
+    let to = arguments.text(2)?;
     texts(arguments, |row, out| {
         let local = time::parse_local(text.get(row)?)?;
-        let (from, to) = (from.get(row)?, to.get(row)?);
+        let from = from.get(row)?;
+        let to = to.get(row)?;
         let instant = match time::fixed_offset(from) {
             Some(east) => Local { seconds: local.seconds - east, ..local },
             None => time::from_local(local, time::zone(from)?)?,

@@ -19,13 +19,15 @@ pub(super) const FUNCTIONS: &[Definition] = &[function(
 .never_fails()];
 
 fn parse_url(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (url, part) = (arguments.text(0)?, arguments.text(1)?);
+    let url = arguments.text(0)?;
+    let part = arguments.text(1)?;
     if arguments.values.len() == 2 {
         return parts(arguments, |row| Url::parse(url.get(row)?)?.part(part.get(row)?));
     }
     let key = arguments.text(2)?;
     parts(arguments, |row| {
-        let (part, key) = (part.get(row)?, key.get(row)?);
+        let part = part.get(row)?;
+        let key = key.get(row)?;
         let query = Url::parse(url.get(row)?)?.part(part).filter(|_| part == "QUERY")?;
         query.split('&').find_map(|pair| pair.strip_prefix(key)?.strip_prefix('='))
     })

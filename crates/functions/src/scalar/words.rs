@@ -62,7 +62,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .never_fails(),
     // A pattern, and the character that escapes in it.
     function("$like_pattern", TEXT_2, 2, STRING, Nulls::Propagate, |arguments| {
-        let (pattern, escape) = (arguments.text(0)?, arguments.text(1)?);
+        let pattern = arguments.text(0)?;
+        let escape = arguments.text(1)?;
         texts(arguments, |row, out| {
             like_pattern(pattern.get(row)?, escape.get(row)?.chars().next(), out);
             Some(())
@@ -111,9 +112,13 @@ fn elt(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// Every character of `from` becomes the one at its place in `to`, or goes if there is none. NULLs are as empty texts there.
 fn translate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, from, to) = (arguments.text(0)?, arguments.text(1)?, arguments.text(2)?);
+    let text = arguments.text(0)?;
+    let from = arguments.text(1)?;
+    let to = arguments.text(2)?;
     texts(arguments, |row, out| {
-        let (text, from, to) = (text.get(row)?, from.get(row).unwrap_or_default(), to.get(row).unwrap_or_default());
+        let text = text.get(row)?;
+        let from = from.get(row).unwrap_or_default();
+        let to = to.get(row).unwrap_or_default();
         out.extend(text.chars().filter_map(|character| match from.chars().position(|other| other == character) {
             Some(place) => to.chars().nth(place),
             None => Some(character),
@@ -123,10 +128,12 @@ fn translate(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, delimiter) = (arguments.text(0)?, arguments.text(1)?);
+    let text = arguments.text(0)?;
+    let delimiter = arguments.text(1)?;
     let rows = arguments.rows_to_compute();
     let mut values = TextWriter::with_capacity(rows * 4, rows * 16);
-    let (mut lengths, mut valid) = (Vec::with_capacity(rows), Vec::with_capacity(rows));
+    let mut lengths = Vec::with_capacity(rows);
+    let mut valid = Vec::with_capacity(rows);
     for row in 0..rows {
         let mut length = 0;
         let mut push = |part: &str| {
@@ -149,13 +156,15 @@ fn split(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let DataType::List(element) = arguments.result else {
         return exec_err!("the result type must be an array of strings");
     };
-    let (offsets, nulls) = (OffsetBuffer::from_lengths(lengths), NullBuffer::from(valid));
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    let nulls = NullBuffer::from(valid);
     arguments.finish(Arc::new(ListArray::try_new(Arc::clone(element), offsets, values.finish()?, Some(nulls))?))
 }
 
 /// How often the first byte of the second text is in the first: the Nexmark suite's own function. No text holds none.
 fn count_char(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, character) = (arguments.text(0)?, arguments.text(1)?);
+    let text = arguments.text(0)?;
+    let character = arguments.text(1)?;
     let mut counts = Vec::with_capacity(arguments.rows_to_compute());
     for row in 0..arguments.rows_to_compute() {
         counts.push(match (text.get(row), character.get(row).and_then(|character| character.bytes().next())) {

@@ -26,7 +26,8 @@ impl TextWriter {
     pub(super) fn with_capacity(rows: usize, bytes: usize) -> Self {
         let mut offsets = Vec::with_capacity(rows + 1);
         offsets.push(0);
-        let (values, nulls) = (String::with_capacity(bytes), NullsBuilder::default());
+        let values = String::with_capacity(bytes);
+        let nulls = NullsBuilder::default();
         Self { values, offsets, nulls, bytes_max: text_bytes_max(), is_full: false }
     }
 

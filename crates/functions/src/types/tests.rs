@@ -51,7 +51,8 @@ fn nested_types_widen_part_by_part_but_not_through_a_time_zone() {
     assert!(casts_implicitly(&array(DataType::Int32), &array(DataType::Int64)));
     assert!(!casts_implicitly(&array(DataType::Int64), &array(DataType::Int32)));
     assert!(!casts_implicitly(&array(DataType::Int32), &DataType::Int32));
-    let (local, instant) = (DataType::Timestamp(TimeUnit::Millisecond, None), ltz(TimeUnit::Millisecond));
+    let local = DataType::Timestamp(TimeUnit::Millisecond, None);
+    let instant = ltz(TimeUnit::Millisecond);
     assert!(casts_implicitly(&local, &instant));
     assert!(!casts_implicitly(&array(local), &array(instant)));
 }

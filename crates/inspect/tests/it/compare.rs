@@ -19,7 +19,8 @@ proptest! {
     fn a_difference_counts_what_was_added_removed_and_changed(
         before in any_state(), after in any_state(), p in 1u32..4, q in 1u32..4,
     ) {
-        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let one = tempfile::tempdir().unwrap();
+        let two = tempfile::tempdir().unwrap();
         let from = write(one.path(), "sp-a", &before, p, 10);
         let to = write(two.path(), "sp-b", &after, q, 25);
         let found = diff(&from, &to).unwrap();

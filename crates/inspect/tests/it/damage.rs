@@ -48,7 +48,8 @@ fn forge(directory: &Path, bytes: &[u8]) {
         file["crc32c"] = crc32c::crc32c(bytes).into();
         for block in file["blocks"].as_array_mut().unwrap() {
             let number = |name: &str| block[name].as_u64().unwrap() as usize;
-            let (start, len) = (number("offset"), number("bytes"));
+            let start = number("offset");
+            let len = number("bytes");
             block["crc32c"] = crc32c::crc32c(&bytes[start..start + len]).into();
         }
     });

@@ -86,7 +86,8 @@ fn what_the_manifest_says_can_be_queried_and_joined() {
 
 #[test]
 fn two_snapshots_are_compared_in_one_query() {
-    let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let two = tempfile::tempdir().unwrap();
     let before = write(one.path(), "sp-a", &state(2, 5), 2, 100);
     let mut later = state(2, 5);
     later.insert((0, "s1".to_owned()), (9, 9));

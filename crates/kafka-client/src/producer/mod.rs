@@ -141,7 +141,8 @@ impl Producer {
     /// `INVALID_ARGUMENT` if the record is larger than `max.request.size`, `NOT_FOUND` if there is no such partition; what earlier records
     /// failed with, after which the producer takes no more: `FENCED`, or `TIMEOUT` after `delivery.timeout.ms`.
     pub async fn send(&mut self, record: &NewRecord<'_>) -> Result<()> {
-        let (size, settings) = (record.size(), self.client.config().produce);
+        let size = record.size();
+        let settings = self.client.config().produce;
         if size > settings.batch_bytes_max {
             return Err(Error::invalid(format!("a record of {size} bytes is too large for topic '{}'", record.topic))
                 .with_hint("Raise max.request.size, and max.message.bytes of the topic."));

@@ -235,7 +235,8 @@ impl Reader {
     /// The next batch that has arrived, or the failure of a partition.
     fn take(&mut self) -> Result<Option<Batch>> {
         let config = self.client.config();
-        let (read_committed, check_crcs) = (config.read_committed, config.fetch.check_crcs);
+        let read_committed = config.read_committed;
+        let check_crcs = config.fetch.check_crcs;
         while let Some(partition) = self.ready.pop_front() {
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
             state.is_ready = false;

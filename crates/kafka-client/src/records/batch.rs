@@ -202,11 +202,13 @@ fn places(bytes: &[u8], header: &Header, from: i64, repaired_headers: &mut Vec<u
         let end = rest.at.checked_add(length).filter(|end| *end <= bytes.len())?;
         // Its attributes mean nothing yet.
         rest.at += 1;
-        let (timestamp_delta, offset_delta) = (rest.varint()?, i32::try_from(rest.varint()?).ok()?);
+        let timestamp_delta = rest.varint()?;
+        let offset_delta = i32::try_from(rest.varint()?).ok()?;
         if offset_delta < 0 || offset_delta > header.last_offset_delta {
             return None;
         }
-        let (key, value) = (rest.span()?, rest.span()?);
+        let key = rest.span()?;
+        let value = rest.span()?;
         let (mut headers, has_valid_names) = headers(&mut rest)?;
         if !has_valid_names {
             headers = repair_headers(&bytes[headers.0 as usize..headers.1 as usize], repaired_headers)?;

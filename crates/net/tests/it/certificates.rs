@@ -28,7 +28,8 @@ fn secrets_are_their_owners_and_a_ca_is_made_once() {
 
 #[test]
 fn a_server_does_not_start_with_files_that_would_get_it_nowhere() {
-    let (ca, other) = (Ca::new(), Ca::new());
+    let ca = Ca::new();
+    let other = Ca::new();
     let store = ca.issue("store");
     let refusal = |security: Security| security.open(&Whom::STORE).unwrap_err();
     assert!(Security::default().open(&Whom::STORE).unwrap().is_none());
@@ -57,8 +58,10 @@ fn a_server_does_not_start_with_files_that_would_get_it_nowhere() {
 
 #[tokio::test]
 async fn a_ca_is_replaced_under_a_server_and_its_connections_go_on() {
-    let (old, new) = (Ca::new(), Ca::new());
-    let (old_client, files) = (old.node("jobmanager/1").credentials(), old.issue("store"));
+    let old = Ca::new();
+    let new = Ca::new();
+    let old_client = old.node("jobmanager/1").credentials();
+    let files = old.issue("store");
     let server = Server::start(Some(&open(&files))).await;
     let early = server.dial(Whom::STORE, old_client.clone()).await.unwrap();
     let certificate = files.certificate.unwrap();

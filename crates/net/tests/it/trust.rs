@@ -52,7 +52,8 @@ async fn a_dial_reaches_only_whom_it_is_for() {
 
 #[tokio::test]
 async fn another_clusters_certificates_count_at_neither_end() {
-    let (ours, theirs) = (Ca::new(), Ca::new());
+    let ours = Ca::new();
+    let theirs = Ca::new();
     let server = Server::start(Some(&ours.node("store"))).await;
     let error = server.dial(Whom::STORE, theirs.client()).await.unwrap_err();
     assert_eq!(error.detail.as_deref(), Some("invalid peer certificate: UnknownIssuer"));
@@ -73,7 +74,8 @@ async fn http_requests_bear_their_peer_and_have_heads_of_a_bounded_size() {
     let server =
         tokio::spawn(weir_net::http::serve(listener, axum::Router::new().route("/", get(tell)), shutdown.clone()));
     let ask = async |head: String| {
-        let (mut stream, mut answer) = (connect_plain(address).await.unwrap(), Vec::new());
+        let mut stream = connect_plain(address).await.unwrap();
+        let mut answer = Vec::new();
         stream.write_all(head.as_bytes()).await.unwrap();
         // What was not read there resets the connection, behind the answer.
         let _reset = stream.read_to_end(&mut answer).await;

@@ -41,7 +41,8 @@ async fn a_log_cut_anywhere_keeps_every_whole_record() {
     let log = std::fs::read(written(dir.path(), 6).await).unwrap();
     // Magic, the first frame's header, its payload: this much appears in one step, when the file gets its name.
     let first_end = 12 + 20 + u32::from_le_bytes(log[12..16].try_into().unwrap()) as usize;
-    let (mut found, mut last) = (std::collections::BTreeSet::new(), usize::MAX);
+    let mut found = std::collections::BTreeSet::new();
+    let mut last = usize::MAX;
     for length in (0..=log.len()).rev() {
         let recovered = recover(dir.path(), &log[..length]).await;
         if length < first_end {

@@ -60,7 +60,8 @@ impl Group {
     }
 
     fn add(&mut self, config: Config) {
-        let (member, dir) = (config.id.get(), tempfile::tempdir().unwrap());
+        let member = config.id.get();
+        let dir = tempfile::tempdir().unwrap();
         let node = self.start(config, dir.path());
         self.nodes.push((member, node, dir));
     }
@@ -187,7 +188,8 @@ async fn a_cut_off_leader_is_replaced_and_its_unfinished_proposal_vanishes() {
 
     let rest: Vec<u64> = [1, 2, 3].into_iter().filter(|member| *member != old).collect();
     let new = group.leader_among(&rest).await;
-    let (old_term, new_term) = (group.node(old).status().borrow().term, group.node(new).status().borrow().term);
+    let old_term = group.node(old).status().borrow().term;
+    let new_term = group.node(new).status().borrow().term;
     assert!(new_term > old_term);
     group.propose(&rest, 5, 10).await;
 

@@ -91,7 +91,8 @@ impl RequestCheck {
             tracing::debug!(file = %file.display(), %error, "could not read the token for metrics");
         });
         let kept = kept.unwrap_or_default();
-        let (given, kept) = (token.reveal().as_bytes(), kept.trim().as_bytes());
+        let given = token.reveal().as_bytes();
+        let kept = kept.trim().as_bytes();
         // In a time that does not tell how much of it is right.
         let differs =
             given.iter().zip(kept).fold(0, |differs, (one, other)| std::hint::black_box(differs | (one ^ other)));
@@ -157,9 +158,10 @@ mod tests {
     #[test]
     fn scripts_get_through_as_they_are_and_pages_of_others_do_not() {
         let request_check = RequestCheck { hosts: vec!["weir.example".to_owned()], ..RequestCheck::default() };
-        let (json, form) =
-            ("content-type: application/json; charset=utf-8", "content-type: application/x-www-form-urlencoded");
-        let (here, token) = ("host: 127.0.0.1:6125", "authorization: Bearer t");
+        let json = "content-type: application/json; charset=utf-8";
+        let form = "content-type: application/x-www-form-urlencoded";
+        let here = "host: 127.0.0.1:6125";
+        let token = "authorization: Bearer t";
         for (method, lines, passes) in [
             (Method::POST, &[here][..], true),
             (Method::POST, &["host: localhost:6125", form], true),

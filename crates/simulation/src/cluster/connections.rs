@@ -49,7 +49,8 @@ impl World {
             return Err(Error::unavailable("the store is down"));
         }
         if self.troubled && self.random.chance(self.troubles.repeat) {
-            let (again, delay) = (call.clone(), self.random.below(600));
+            let again = call.clone();
+            let delay = self.random.below(600);
             self.seen("a call is repeated");
             self.after(delay, move |world| {
                 if !world.store.down {
@@ -88,7 +89,8 @@ impl World {
             manager.session = Some(number);
             manager.heard_at = world.now;
             let now = world.now;
-            let (down, up) = (VecDeque::new(), VecDeque::new());
+            let down = VecDeque::new();
+            let up = VecDeque::new();
             let session = Session {
                 manager: id,
                 leadership,
@@ -111,7 +113,9 @@ impl World {
         let late = self.random.below(800);
         let Some(open) = self.sessions.get_mut(&session) else { return };
         open.down_at = open.down_at.max(self.now + delay);
-        let (at, manager, copy) = (open.down_at, open.manager.clone(), repeated.then(|| message.clone()));
+        let at = open.down_at;
+        let manager = open.manager.clone();
+        let copy = repeated.then(|| message.clone());
         open.down.push_back(message);
         if let Some(copy) = copy {
             self.seen("a command is repeated");
@@ -129,7 +133,8 @@ impl World {
     /// Delivers the oldest one: none overtakes another that has had to wait.
     fn deliver_down(&mut self, session: u64) {
         let Some(open) = self.sessions.get(&session).filter(|open| !open.broken) else { return };
-        let (manager, stalled_until) = (open.manager.clone(), open.stalled_until);
+        let manager = open.manager.clone();
+        let stalled_until = open.stalled_until;
         let Some(found) = self.managers.get(&manager).filter(|manager| manager.session == Some(session)) else {
             return;
         };
@@ -164,12 +169,15 @@ impl World {
             let later = open.stalled_until;
             return self.at(later, move |world| world.deliver_up(session));
         }
-        let (from, leadership, message) = (open.manager.clone(), open.leadership, open.up.pop_front().unwrap());
+        let from = open.manager.clone();
+        let leadership = open.leadership;
+        let message = open.up.pop_front().unwrap();
         if let FromTaskManager::Status(status) = &message {
             self.note(|| format!("{from}: {} is {:?}", status.subtask, status.state));
         }
         if self.troubled && self.random.chance(self.troubles.repeat) {
-            let (from, message) = (from.clone(), message.clone());
+            let from = from.clone();
+            let message = message.clone();
             self.seen("a message is repeated");
             let late = self.random.below(300);
             self.after(late, move |world| {
@@ -183,11 +191,14 @@ impl World {
     pub(super) fn break_session(&mut self, number: u64) {
         let Some(open) = self.sessions.get_mut(&number).filter(|open| !open.broken) else { return };
         open.broken = true;
-        let (manager, leadership) = (open.manager.clone(), open.leadership);
-        let (down, up) = (self.work_delay(), self.work_delay());
+        let manager = open.manager.clone();
+        let leadership = open.leadership;
+        let down = self.work_delay();
+        let up = self.work_delay();
         let task_manager = manager.clone();
         self.after(up, move |world| {
-            let (session, reason) = (SessionId(number), "its connection broke".to_owned());
+            let session = SessionId(number);
+            let reason = "its connection broke".to_owned();
             world.tell_leader(leadership, Event::SessionClosed { task_manager, session, reason });
         });
         self.after(down, move |world| {

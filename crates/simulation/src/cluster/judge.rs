@@ -386,7 +386,8 @@ impl World {
         if directories != found {
             return Err(format!("directories {found:?} are left, not {directories:?}"));
         }
-        let (stored, charged) = (sizes.values().sum::<u64>(), state.usage(&QuotaLevel::Cluster).bytes);
+        let stored = sizes.values().sum::<u64>();
+        let charged = state.usage(&QuotaLevel::Cluster).bytes;
         if stored != charged {
             return Err(format!("{stored} bytes are stored, {charged} are charged"));
         }
@@ -423,7 +424,8 @@ impl World {
             assert!(rightly, "job {id} ended as {}: {:?}", record.state, record.failures.last());
             let last = self.history.lock().cuts.get(&id).map(|(_, sources)| sources.clone()).unwrap_or_default();
             let counts = counts(self.store.output(&id));
-            let (mut input, inherited) = (self.values_before(&id, &last), self.inherited(&id));
+            let mut input = self.values_before(&id, &last);
+            let inherited = self.inherited(&id);
             input.retain(|value| !inherited.contains(value));
             if record.state == JobState::Failed {
                 // All rows but the lost ones are committed.

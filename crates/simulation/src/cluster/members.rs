@@ -242,7 +242,8 @@ impl World {
 
     /// Lets the disk of a member fail in the middle of something: with its machine, or for one sync.
     pub(super) fn break_disk(&mut self, id: u64) {
-        let (is_last, after) = (self.random.chance(600), self.random.below(12));
+        let is_last = self.random.chance(600);
+        let after = self.random.below(12);
         match is_last {
             true => self.places[&id].disk.fail_after(after),
             false => self.places[&id].disk.lose_sync(),

@@ -116,7 +116,8 @@ impl TaskManager {
 
     fn placed_here(&self, deployment: &Deployment) -> Vec<SubtaskId> {
         let here = deployment.placements.iter().filter(|placement| placement.task_manager == self.id);
-        let (job, attempt) = (&deployment.job, deployment.attempt);
+        let job = &deployment.job;
+        let attempt = deployment.attempt;
         here.map(|at| SubtaskId { job: job.clone(), chain: at.chain, index: at.index, attempt }).collect()
     }
 
@@ -179,7 +180,8 @@ impl TaskManager {
     }
 
     fn deploy(&mut self, world: &mut World, deployment: Box<Deployment>) {
-        let (job, attempt) = (deployment.job.clone(), deployment.attempt);
+        let job = deployment.job.clone();
+        let attempt = deployment.attempt;
         let takes_over = self.retained.get(&job).is_some_and(|(by, _)| *by == attempt);
         let known = self.attempts.get(&job).is_some_and(|running| running.attempt == attempt && !takes_over)
             || self.waiting.get(&job).is_some_and(|waiting| waiting.attempt == attempt);
@@ -225,7 +227,9 @@ impl TaskManager {
             }
             self.say_status(id.clone(), SubtaskState::Starting);
             subtasks.insert(id.clone(), Subtask::new(id.clone(), &deployment, transactional));
-            let (delay, manager, restore) = (world.work_delay(), self.id.clone(), deployment.restore.clone());
+            let delay = world.work_delay();
+            let manager = self.id.clone();
+            let restore = deployment.restore.clone();
             world.after(delay, move |world| {
                 world.with_manager(&manager, |manager, world| manager.start(world, &id, restore.as_ref()));
             });
@@ -287,7 +291,9 @@ impl TaskManager {
         let Some(running) = self.attempts.get_mut(job) else { return };
         for (_, task) in running.subtasks.iter_mut().filter(|(id, task)| which(id) && !task.cancelled) {
             task.cancelled = true;
-            let (delay, manager, own) = (world.work_delay(), self.id.clone(), task.id.clone());
+            let delay = world.work_delay();
+            let manager = self.id.clone();
+            let own = task.id.clone();
             world.after(delay, move |world| {
                 world.with_manager(&manager, |manager, world| manager.end(world, &own, SubtaskState::Cancelled));
             });
@@ -338,7 +344,8 @@ impl TaskManager {
         let Some(running) = self.attempts.get_mut(job).filter(|running| running.attempt == attempt) else {
             let subtask = SubtaskId { job: job.clone(), chain: ChainId(0), index: SubtaskIndex(0), attempt };
             let error = Error::new(Code::FailedPrecondition, "the attempt does not run here");
-            let (snapshot, barrier) = (barrier.snapshot, barrier.id);
+            let snapshot = barrier.snapshot;
+            let barrier = barrier.id;
             return self.say(FromTaskManager::SnapshotDeclined(SnapshotDeclined { subtask, barrier, snapshot, error }));
         };
         for task in running.subtasks.values_mut() {
@@ -415,7 +422,8 @@ impl TaskManager {
             if task.state != SubtaskState::Running {
                 continue;
             }
-            let (outcome, own) = (task.step(world), task.id.clone());
+            let outcome = task.step(world);
+            let own = task.id.clone();
             match outcome {
                 Outcome::Nothing => {}
                 Outcome::Finished => self.end(world, &own, SubtaskState::Finished),

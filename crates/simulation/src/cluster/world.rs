@@ -105,7 +105,8 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, planted: Planted, trace: Option<Arc<Mutex<Vec<String>>>>) -> Self {
         let mut random = Random::new(seed);
-        let (network, troubles) = (bad_network(&mut random), Troubles::new(&mut random));
+        let network = bad_network(&mut random);
+        let troubles = Troubles::new(&mut random);
         let mut world = Self {
             seed,
             random,
@@ -155,7 +156,8 @@ impl World {
             restart: RestartStrategy::ExponentialDelay(Backoff { initial_ms: 40, max_ms: 300, ..Backoff::default() }),
             ..JobOptions::default()
         };
-        let (one_to_one, transactional) = (self.random.chance(400), self.random.chance(700));
+        let one_to_one = self.random.chance(400);
+        let transactional = self.random.chance(700);
         let parallelism = if one_to_one { 2 } else { self.random.pick(&[1, 2]) };
         self.jobs.insert(
             id.clone(),
@@ -384,7 +386,8 @@ impl World {
             return;
         }
         for id in self.managers.keys().cloned().collect::<Vec<_>>() {
-            let (job, delay) = (job.clone(), self.work_delay());
+            let job = job.clone();
+            let delay = self.work_delay();
             if self.random.chance(500) {
                 self.after(delay, move |world| world.fail_subtask(&id, Some((job, attempt))));
             }
@@ -426,7 +429,8 @@ impl World {
         let streams: Vec<_> = firsts.map(|job| (job.stream.clone(), job.one_to_one)).collect();
         for (stream, one_to_one) in streams {
             if self.troubled && self.random.chance(400) {
-                let (value, key) = (self.next_number(), self.random.below(7) as u32);
+                let value = self.next_number();
+                let key = self.random.below(7) as u32;
                 let partitions = self.store.streams.get_mut(&stream).unwrap();
                 let partition = self.random.below(partitions.len() as u64) as usize;
                 let key = if one_to_one { partition as u32 } else { key };

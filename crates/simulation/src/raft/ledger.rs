@@ -66,7 +66,8 @@ impl Ledger {
 impl StateMachine for Ledger {
     fn apply(&mut self, command: Command<'_>) -> Bytes {
         let operation = u32::from_le_bytes(command.data.try_into().unwrap());
-        let (member, index) = (self.member, command.index);
+        let member = self.member;
+        let index = command.index;
         assert!(index > self.applied, "member {member} applied {index} after {}", self.applied);
         let position = self.take(operation);
 

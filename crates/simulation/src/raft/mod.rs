@@ -45,8 +45,10 @@ fn a_seed_replays_exactly() {
 fn seeds_see_elections_crashes_snapshots_and_changes_of_members() {
     let outcomes: Vec<Outcome> = (0..40).map(|seed| run(seed, Planted::Nothing).unwrap()).collect();
     let sum = |what: fn(&Outcome) -> usize| outcomes.iter().map(what).sum::<usize>();
-    let (leaders, restored) = (sum(|outcome| outcome.leaders), sum(|outcome| outcome.restored));
-    let (crashes, changes) = (sum(|outcome| outcome.crashes), sum(|outcome| outcome.changes));
+    let leaders = sum(|outcome| outcome.leaders);
+    let restored = sum(|outcome| outcome.restored);
+    let crashes = sum(|outcome| outcome.crashes);
+    let changes = sum(|outcome| outcome.changes);
     assert!(leaders > 60 && restored > 80 && crashes > 60 && changes > 8, "{outcomes:#?}");
     assert!(outcomes.iter().all(|outcome| outcome.acknowledged > 0), "{outcomes:#?}");
 }

@@ -121,7 +121,8 @@ impl Context<'_> {
         collect: Collect<'_>,
     ) -> Result<Value> {
         let function = aggregate.function();
-        let (mut separator, mut fraction) = (None, None);
+        let mut separator = None;
+        let mut fraction = None;
         let argument = match args {
             [FunctionArgExpr::Wildcard] if function == AggregateFunction::Count && !distinct => None,
             [FunctionArgExpr::Expr(expr)] => Some(self.bind(expr)?),
@@ -248,7 +249,8 @@ impl Context<'_> {
         distinct: bool,
         order: &[ast::OrderByExpr],
     ) -> Result<(Value, Sorting)> {
-        let (mut parts, mut letters) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut letters = String::new();
         for by in order {
             let key = self.bind(&by.expr)?;
             let sort = self.sort_by(&key, by)?;
@@ -271,7 +273,9 @@ impl Context<'_> {
 
     /// Several values as one that tells them apart: a text or, if one of them has parts, a ROW. NULL if one of them is.
     fn side_by_side(self, name: &str, values: &[&FunctionArgExpr]) -> Result<Value> {
-        let (mut parts, mut present, mut whole) = (vec![lit("NULL")], Vec::new(), Vec::new());
+        let mut parts = vec![lit("NULL")];
+        let mut present = Vec::new();
+        let mut whole = Vec::new();
         for value in values {
             let FunctionArgExpr::Expr(expr) = value else {
                 return Err(invalid(self.at, format!("{name} does not take * together with other arguments")));

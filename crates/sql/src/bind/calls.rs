@@ -252,7 +252,8 @@ impl Context<'_> {
         let value = match (name, args) {
             ("$DIFFERENCE", [later, earlier, unit]) => self.difference(later, earlier, unit)?,
             ("TIMESTAMPADD", [unit, count, time]) => {
-                let (unit, count) = (self.unit(&unit.to_string())?, self.bind(count)?);
+                let unit = self.unit(&unit.to_string())?;
+                let count = self.bind(count)?;
                 let mut time = self.bind(time)?;
                 if time.data_type == DataType::Date32 && is_within_a_day(&unit) {
                     time = self.cast(time, &local_ms)?;
@@ -265,9 +266,11 @@ impl Context<'_> {
             ("DATE_TRUNC", [unit, time]) => self.truncated(unit, time)?,
             ("TIMESTAMPDIFF", [unit, from, to]) => {
                 let unit = self.unit(&unit.to_string())?;
-                let (from, to) = (self.bind(from)?, self.bind(to)?);
+                let from = self.bind(from)?;
+                let to = self.bind(to)?;
                 if types::is_instant(&from.data_type) || types::is_instant(&to.data_type) {
-                    let (from, to) = (self.instant(from)?, self.instant(to)?);
+                    let from = self.instant(from)?;
+                    let to = self.instant(to)?;
                     self.call("$instant_diff", vec![unit, from, to, self.zone()])?
                 } else {
                     self.call("$timestamp_diff", vec![unit, from, to])?
@@ -278,7 +281,8 @@ impl Context<'_> {
             ("DAYOFYEAR", [time]) => self.part("DOY", time)?,
             ("DAYOFWEEK", [time]) => self.part("DOW", time)?,
             ("DATE_FORMAT", [time, format]) => {
-                let (time, format) = (self.bind(time)?, self.bind(format)?);
+                let time = self.bind(time)?;
+                let format = self.bind(format)?;
                 let time = if time.data_type == DataType::Utf8 { self.call("to_timestamp", vec![time])? } else { time };
                 self.formatted(time, format)?
             }
@@ -331,7 +335,8 @@ impl Context<'_> {
 
     /// `DATE_TRUNC('month', ts)`, as other databases have it: there, weeks begin on Monday.
     fn truncated(self, unit: &ast::Expr, time: &ast::Expr) -> Result<Value> {
-        let (unit, time) = (self.bind(unit)?, self.bind(time)?);
+        let unit = self.bind(unit)?;
+        let time = self.bind(time)?;
         let Some(ScalarValue::Utf8(Some(name))) = unit.as_literal() else {
             return Err(invalid(self.at, "DATE_TRUNC requires the unit as a string")
                 .with_hint("Write DATE_TRUNC('month', ts)."));

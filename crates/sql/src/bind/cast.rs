@@ -41,7 +41,8 @@ impl Context<'_> {
         if let Some(coarser) = self.beyond_nanoseconds(&value, &target.data_type) {
             target.data_type = coarser;
         }
-        let (from, own_digits) = (value.data_type.clone(), self.fewer_digits(Some(expr), &value));
+        let from = value.data_type.clone();
+        let own_digits = self.fewer_digits(Some(expr), &value);
         if from.is_signed_integer() && matches!(target.data_type, DataType::Duration(_) | DataType::Interval(_)) {
             return self.as_interval(value, data_type, &target.data_type);
         }

@@ -31,7 +31,8 @@ impl Value {
 
     /// A constant.
     pub(crate) fn literal(value: ScalarValue) -> Self {
-        let (data_type, nullable) = (value.data_type(), value.is_null());
+        let data_type = value.data_type();
+        let nullable = value.is_null();
         Self { expr: Expr::Literal(value, None), data_type, nullable }
     }
 
@@ -79,7 +80,12 @@ pub(crate) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(crate) fn new(scope: Scope<'a>, at: Location, time_zone: &'a str) -> Self {
-        let (calls, overs, scalars, group_window, navigation, grouping) = (None, None, None, None, None, None);
+        let calls = None;
+        let overs = None;
+        let scalars = None;
+        let group_window = None;
+        let navigation = None;
+        let grouping = None;
         Self { scope, outer: None, at, calls, overs, scalars, group_window, navigation, grouping, time_zone, depth: 0 }
     }
 

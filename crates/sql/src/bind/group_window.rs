@@ -61,7 +61,8 @@ impl Context<'_> {
                 WindowSpec::Tumble { size_ms: positive(size, "size", self.at)?, offset_ms: offset(rest.first())? }
             }
             ("HOP", [slide, size, rest @ ..]) if rest.len() <= 1 => {
-                let (slide_ms, size_ms) = (positive(slide, "slide", self.at)?, positive(size, "size", self.at)?);
+                let slide_ms = positive(slide, "slide", self.at)?;
+                let size_ms = positive(size, "size", self.at)?;
                 without_gaps(size_ms, slide_ms, self.at)?;
                 WindowSpec::Hop { size_ms, slide_ms, offset_ms: offset(rest.first())? }
             }

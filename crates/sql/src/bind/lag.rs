@@ -61,7 +61,8 @@ impl Context<'_> {
         }
         let first = |value| over(AggregateFunction::FirstValue, FunctionArgExpr::Expr(value));
         let default = default.unwrap_or_else(|| Value::literal(ScalarValue::Null));
-        let (mut conditions, mut values) = (vec![count()?.lt_eq(lit(i64::from(rows)))], vec![default]);
+        let mut conditions = vec![count()?.lt_eq(lit(i64::from(rows)))];
+        let mut values = vec![default];
         if self.bind(value)?.nullable {
             // The first value of a frame is the first that is no null.
             conditions.push(first(ast::Expr::IsNull(Box::new(value.clone())))?.expr);
@@ -136,7 +137,8 @@ impl Context<'_> {
     }
 
     fn positive(self, name: &str, expr: &ast::Expr) -> Result<NonZeroU64> {
-        let (place, text) = (start(expr.span(), self.at), expr.to_string());
+        let place = start(expr.span(), self.at);
+        let text = expr.to_string();
         text.parse().map_err(|_| match text.parse::<f64>() {
             Ok(_) => invalid(place, format!("{name} requires a positive integer, not {expr}")),
             Err(_) => unsupported(place, format!("{name} with a non-literal number"), "Use an integer literal."),
@@ -152,7 +154,8 @@ fn called(
     frame: Frame,
     framing: Framing<'_>,
 ) -> Value {
-    let (function, nullable) = (AggregateFunction::Positional(function), argument.is_some());
+    let function = AggregateFunction::Positional(function);
+    let nullable = argument.is_some();
     let call = Call { function, argument, distinct: false, filter: None, data_type: data_type.clone(), nullable };
     Value::new(framing(call, frame), data_type, nullable)
 }

@@ -177,10 +177,12 @@ fn with_units(text: &str, opposite: bool) -> Option<IntervalValue> {
     ];
     let sign = if opposite { -1 } else { 1 };
     let words: Vec<&str> = text.split_whitespace().collect();
-    let (mut months, mut millis) = (0_i32, 0_i64);
+    let mut months = 0_i32;
+    let mut millis = 0_i64;
     for pair in words.chunks(2) {
         let [count, unit] = pair else { return None };
-        let (count, unit) = (count.parse::<i64>().ok()?, unit.to_lowercase());
+        let count = count.parse::<i64>().ok()?;
+        let unit = unit.to_lowercase();
         let unit = match unit.strip_suffix('s').unwrap_or(&unit) {
             "mon" => "month",
             "min" => "minute",

@@ -224,7 +224,8 @@ impl<'a> Context<'a> {
                 .with_hint("Give them distinct aliases with AS where they are selected.")),
             Named::Ambiguous(first, second) => {
                 let table = first.name.as_ref().or(second.name.as_ref()).map_or("t", String::as_str);
-                let (first, second) = (first.shown(), second.shown());
+                let first = first.shown();
+                let second = second.shown();
                 Err(invalid(self.at, format!("column {name} is ambiguous: it exists in both {first} and {second}"))
                     .with_hint(format!("Qualify it with the table name, as in {table}.{name}.")))
             }
@@ -324,7 +325,8 @@ impl<'a> Context<'a> {
                 None => error,
             });
         };
-        let (data_type, nullable) = (field.data_type().clone(), field.is_nullable() || value.nullable);
+        let data_type = field.data_type().clone();
+        let nullable = field.is_nullable() || value.nullable;
         let arguments = vec![value.expr, lit(name)];
         Ok(Value::new(self.udf("$field", arguments)?, data_type, nullable))
     }
@@ -506,7 +508,9 @@ impl<'a> Context<'a> {
     }
 
     fn between(self, expr: &ast::Expr, negated: bool, low: &ast::Expr, high: &ast::Expr) -> Result<Value> {
-        let (subject, low, high) = (self.bind(expr)?, self.bind(low)?, self.bind(high)?);
+        let subject = self.bind(expr)?;
+        let low = self.bind(low)?;
+        let high = self.bind(high)?;
         let wide = types::wide_scale(&[&subject.data_type, &low.data_type, &high.data_type]);
         let (subject, low, high) = match wide {
             Some(scale) => (self.sortable(subject, scale)?, self.sortable(low, scale)?, self.sortable(high, scale)?),

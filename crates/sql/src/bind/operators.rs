@@ -25,7 +25,8 @@ impl Context<'_> {
             BinaryOperator::Divide => self.arithmetic(Arithmetic::Divide, left, right),
             BinaryOperator::Modulo => self.arithmetic(Arithmetic::Modulo, left, right),
             BinaryOperator::And | BinaryOperator::Or => {
-                let (left, right) = (self.condition(left)?, self.condition(right)?);
+                let left = self.condition(left)?;
+                let right = self.condition(right)?;
                 let op = if *op == BinaryOperator::And { Operator::And } else { Operator::Or };
                 Ok(Value::bool(binary(left.expr, op, right.expr), left.nullable || right.nullable))
             }
@@ -90,20 +91,23 @@ impl Context<'_> {
     }
 
     fn concat(self, left: &ast::Expr, right: &ast::Expr) -> Result<Value> {
-        let (left, right) = (self.bind(left)?, self.bind(right)?);
+        let left = self.bind(left)?;
+        let right = self.bind(right)?;
         for side in [&left, &right] {
             if !matches!(side.data_type, DataType::Utf8 | DataType::Null) {
                 return Err(invalid(self.at, format!("|| joins STRINGs, not {}", side.type_name()))
                     .with_hint("CAST it to STRING."));
             }
         }
-        let (left, right) = (self.cast(left, &DataType::Utf8)?, self.cast(right, &DataType::Utf8)?);
+        let left = self.cast(left, &DataType::Utf8)?;
+        let right = self.cast(right, &DataType::Utf8)?;
         let nullable = left.nullable || right.nullable;
         Ok(Value::new(binary(left.expr, Operator::StringConcat, right.expr), DataType::Utf8, nullable))
     }
 
     fn arithmetic(self, op: Arithmetic, left: &ast::Expr, right: &ast::Expr) -> Result<Value> {
-        let (left, right) = (self.bind(left)?, self.bind(right)?);
+        let left = self.bind(left)?;
+        let right = self.bind(right)?;
         self.arithmetic_of(op, left, right)
     }
 
@@ -118,7 +122,8 @@ impl Context<'_> {
             if !exact || !(is_decimal(&left) || is_decimal(&right)) {
                 return self.plain_arithmetic(op, left, right);
             }
-            let (divisor, result) = (right.data_type.clone(), self.decimal_arithmetic(op, left, right)?);
+            let divisor = right.data_type.clone();
+            let result = self.decimal_arithmetic(op, left, right)?;
             // The remainder of whole numbers has the divisor's type, as that of integers has.
             let is_whole = op == Arithmetic::Modulo && matches!(result.data_type, DataType::Decimal128(_, 0));
             return if is_whole { self.cast(result, &divisor) } else { Ok(result) };
@@ -201,7 +206,8 @@ impl Context<'_> {
             Some((precision, scale)) => self.cast(value, &DataType::Decimal128(precision, scale)),
             None => Ok(value),
         };
-        let (left, right) = (as_decimal(left)?, as_decimal(right)?);
+        let left = as_decimal(left)?;
+        let right = as_decimal(right)?;
         let Some(data_type) = types::decimal_result(op, &left.data_type, &right.data_type) else {
             return Err(invalid(self.at, "decimal arithmetic takes exact numbers"));
         };
@@ -279,7 +285,8 @@ impl Context<'_> {
 
     /// `(later - earlier) DAY`: an interval of milliseconds, or of whole months.
     pub(super) fn difference(self, later: &ast::Expr, earlier: &ast::Expr, unit: &ast::Expr) -> Result<Value> {
-        let (later, earlier) = (self.bind(later)?, self.bind(earlier)?);
+        let later = self.bind(later)?;
+        let earlier = self.bind(earlier)?;
         if types::is_numeric(&later.data_type) && types::is_numeric(&earlier.data_type) {
             // What looks like a unit is the name of a column: `SELECT (a - b) day`.
             return self.arithmetic_of(Arithmetic::Subtract, later, earlier);
@@ -311,7 +318,8 @@ impl Context<'_> {
             true => types::ltz(TimeUnit::Millisecond),
             false => DataType::Timestamp(TimeUnit::Millisecond, None),
         };
-        let (later, earlier) = (self.cast(later, &target)?, self.cast(earlier, &target)?);
+        let later = self.cast(later, &target)?;
+        let earlier = self.cast(earlier, &target)?;
         let nullable = later.nullable || earlier.nullable;
         let between = binary(later.expr, Operator::Minus, earlier.expr);
         Ok(Value::new(between, DataType::Duration(TimeUnit::Millisecond), nullable))
@@ -394,7 +402,8 @@ impl Context<'_> {
         if let Some(value) = self.row_comparison(left, op, right)? {
             return Ok(value);
         }
-        let (left, right) = (self.bind(left)?, self.bind(right)?);
+        let left = self.bind(left)?;
+        let right = self.bind(right)?;
         let op = match op {
             BinaryOperator::Eq => return self.equal(left, right),
             BinaryOperator::NotEq if written_out(&left).is_some() && written_out(&right).is_some() => {
@@ -430,7 +439,8 @@ impl Context<'_> {
         escape: Option<&ast::ValueWithSpan>,
         negated: bool,
     ) -> Result<Value> {
-        let (subject, pattern) = (self.bind(expr)?, self.bind(pattern)?);
+        let subject = self.bind(expr)?;
+        let pattern = self.bind(pattern)?;
         for side in [&subject, &pattern] {
             if !matches!(side.data_type, DataType::Utf8 | DataType::Null) {
                 return Err(invalid(self.at, format!("LIKE takes STRINGs, not {}", side.type_name())));

@@ -110,7 +110,8 @@ impl Context<'_> {
                 .with_hint("Write the full window definition instead."));
         }
         for key in partition_by {
-            let (value, place) = (self.bind(key)?, start(key.span(), self.at));
+            let value = self.bind(key)?;
+            let place = start(key.span(), self.at);
             if value.data_type == DataType::Null {
                 return Err(unsupported(place, "PARTITION BY NULL", "CAST it to a type."));
             }
@@ -146,7 +147,8 @@ impl Context<'_> {
     fn frame(self, frame: &ast::WindowFrame, window: &OverWindow, order_by: &[ast::OrderByExpr]) -> Result<Frame> {
         use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
         let ast::WindowFrame { units, start_bound, end_bound } = frame;
-        let (rows, end_bound) = (*units == ast::WindowFrameUnits::Rows, end_bound.as_ref().unwrap_or(&CurrentRow));
+        let rows = *units == ast::WindowFrameUnits::Rows;
+        let end_bound = end_bound.as_ref().unwrap_or(&CurrentRow);
         if let (Following(None), _)
         | (_, Preceding(None))
         | (CurrentRow, Preceding(_))
@@ -179,7 +181,8 @@ impl Context<'_> {
             let size = i64::try_from(size?).unwrap_or(i64::MAX);
             Some(if matches!(bound, Preceding(_)) { -size } else { size })
         };
-        let (start, end) = (offset(sizes.0, start_bound), offset(sizes.1, end_bound));
+        let start = offset(sizes.0, start_bound);
+        let end = offset(sizes.1, end_bound);
         if start.is_none() && end.is_none() {
             return Ok(Frame::WHOLE);
         }
@@ -200,7 +203,8 @@ impl Context<'_> {
         let [order] = order_by else {
             return Err(invalid(place, "RANGE with an offset requires exactly one ORDER BY column").with_hint(FRAMES));
         };
-        let (ordered, ms) = (self.bind(&order.expr)?, interval_ms(distance, place));
+        let ordered = self.bind(&order.expr)?;
+        let ms = interval_ms(distance, place);
         let (units, count) = match &ordered.data_type {
             DataType::Timestamp(TimeUnit::Millisecond, _) => (1, ms?),
             DataType::Timestamp(TimeUnit::Microsecond, _) => (1_000, ms?),

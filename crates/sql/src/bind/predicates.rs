@@ -19,7 +19,8 @@ pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
         return None;
     };
     let ast::Value::SingleQuotedString(text) = &pattern.value else { return None };
-    let (line, result) = (pattern.span.start.line, if name == "REGEXP" { "FALSE" } else { "NULL" });
+    let line = pattern.span.start.line;
+    let result = if name == "REGEXP" { "FALSE" } else { "NULL" };
     let is_malformed = !weir_functions::check_regex(text).ok()?;
     is_malformed.then(|| {
         format!("line {line}: '{text}' is not a valid regular expression, so {name} is {result} for every string")
@@ -80,12 +81,14 @@ impl Context<'_> {
 
     /// `(start, end) OVERLAPS (start, end)`, where an end may be an interval.
     pub(super) fn overlaps(self, left: &ast::Expr, right: &ast::Expr) -> Result<Value> {
-        let (first, second) = (self.period(left)?, self.period(right)?);
+        let first = self.period(left)?;
+        let second = self.period(right)?;
         let before = |start: &Value, end: &Value| -> Result<Value> {
             let (start, end) = self.comparable(start.clone(), end.clone())?;
             Ok(Value::new(start.expr.lt_eq(end.expr), DataType::Boolean, start.nullable || end.nullable))
         };
-        let (left, right) = (before(&first.0, &second.1)?, before(&second.0, &first.1)?);
+        let left = before(&first.0, &second.1)?;
+        let right = before(&second.0, &first.1)?;
         Ok(Value::new(left.expr.and(right.expr), DataType::Boolean, left.nullable || right.nullable))
     }
 
@@ -96,7 +99,8 @@ impl Context<'_> {
             return Err(invalid(at, "OVERLAPS compares periods").with_hint("Write (start, end) OVERLAPS (start, end)."));
         };
         let [from, to] = parts.as_slice() else { return Err(invalid(at, "a period must have a start and an end")) };
-        let (from, to) = (self.bind(from)?, self.bind(to)?);
+        let from = self.bind(from)?;
+        let to = self.bind(to)?;
         let to = match to.data_type {
             DataType::Duration(_) | DataType::Interval(_) => {
                 self.arithmetic_of(weir_functions::types::Arithmetic::Add, from.clone(), to)?

@@ -170,7 +170,8 @@ impl Context<'_> {
                 let DataType::Struct(fields) = entries.data_type() else {
                     return Err(invalid(self.at, "invalid map entry type"));
                 };
-                let (key, data_type) = (fields[0].data_type().clone(), fields[1].data_type().clone());
+                let key = fields[0].data_type().clone();
+                let data_type = fields[1].data_type().clone();
                 let index = self.call_argument(index, &key)?;
                 Ok(Value::new(self.udf("$map_value", vec![value.expr, index.expr])?, data_type, true))
             }

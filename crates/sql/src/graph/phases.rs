@@ -26,7 +26,8 @@ pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
         let inputs = all.get(&operator.id).into_iter().flatten().copied();
         let mut inputs: Vec<Edge> = inputs.map(|edge| Edge { from: ids[&edge.from], ..edge.clone() }).collect();
         if let Some(Local { name, phases: Phases { local, schema, global } }) = split.remove(&operator.id) {
-            let (schema, keys) = (Arc::new(schema), (0..local.keys.len()).collect::<Vec<_>>());
+            let schema = Arc::new(schema);
+            let keys = (0..local.keys.len()).collect::<Vec<_>>();
             for input in &mut inputs {
                 let id = OperatorId(whole.operators.len() as u32);
                 whole.operators.push(Operator {

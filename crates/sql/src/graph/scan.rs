@@ -259,7 +259,8 @@ fn in_set(expr: &Expr) -> Option<(usize, BTreeSet<i64>)> {
             Some((column_index(&list.expr)?, values.collect::<Option<_>>()?))
         }
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Or, right }) => {
-            let ((left, mut values), (right, more)) = (in_set(left)?, in_set(right)?);
+            let (left, mut values) = in_set(left)?;
+            let (right, more) = in_set(right)?;
             values.extend(more);
             (left == right).then_some((left, values))
         }

@@ -26,7 +26,8 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
     };
     let is_per_file = |index: usize| scan.metadata.get(&index).is_some_and(|key| !is_of_format(&table.connector, key));
     let is_about_files = |condition: &Expr| {
-        let (mut some, mut all) = (false, true);
+        let mut some = false;
+        let mut all = true;
         columns_of(condition, &mut |index| (some, all) = (true, all && is_per_file(index)));
         some && all && !condition.is_volatile() && !reads_watermark(condition)
     };

@@ -156,7 +156,8 @@ pub(crate) fn out_of_order(nodes: &[Node]) -> Vec<usize> {
     let produced = produced_by(nodes, keys::distinct);
     let is_unordered = |index: &usize| {
         let NodeKind::Sink(sink) = &nodes[*index].kind else { return false };
-        let (input, key) = (merged(&nodes[*index].inputs, &produced, 0), sink.key_columns());
+        let input = merged(&nodes[*index].inputs, &produced, 0);
+        let key = sink.key_columns();
         let in_order =
             input.in_order && input.upsert_key.is_some_and(|own| own.iter().all(|column| key.contains(column)));
         sink.is_keyed() && (input.updates || input.deletes) && !in_order
@@ -294,7 +295,8 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
         NodeKind::Window(_) | NodeKind::Pattern(_) => Produced::default(),
         NodeKind::Group(group) if group.window_end.is_some() => Produced::default(),
         NodeKind::Group(group) => {
-            let (updates, deletes) = (!group.calls.is_empty(), !input.is_inserts());
+            let updates = !group.calls.is_empty();
+            let deletes = !input.is_inserts();
             let upsert_key = Some((0..group.keys.len()).collect());
             let origin = (updates || deletes).then_some(index);
             Produced { updates, deletes, upsert_key, in_order: true, origin }
@@ -314,7 +316,8 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
         }
         NodeKind::Over(over) => {
             let updates = !input.is_inserts() || matches!(over.mode, OverMode::Updates { .. });
-            let (deletes, in_order) = (!input.is_inserts(), input.stays_in_order(&over.keys));
+            let deletes = !input.is_inserts();
+            let in_order = input.stays_in_order(&over.keys);
             Produced { updates, deletes, in_order, origin: updates.then_some(index), ..input }
         }
         NodeKind::Join(join) => joined(nodes, join, [&input, &merged(&node.inputs, produced, 1)], index)?,

@@ -53,7 +53,8 @@ impl Lowering<'_> {
         let Kind::Window { input, window, time, zone, at, .. } = &rel.kind else {
             return Err(Error::internal("no windows"));
         };
-        let (width, zone) = (input.columns.len(), zone.as_deref());
+        let width = input.columns.len();
+        let zone = zone.as_deref();
         let time = zone.map_or(Ok(column(*time)), |zone| call("$to_local", vec![column(*time), lit(zone)]))?;
         let cut = Cut { window: *window, time, zone, border: &rel.columns[width] };
         let (count, step_ms) = cut.copies();

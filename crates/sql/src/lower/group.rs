@@ -18,7 +18,9 @@ impl Lowering<'_> {
         let Kind::Group { input, keys, sets, calls, hint: _, window_end, on_empty } = &rel.kind else {
             return Err(Error::internal("not an aggregate"));
         };
-        let (before, ttl_ms, window_end) = (self.nodes.len(), self.ttl_ms.take(), *window_end);
+        let before = self.nodes.len();
+        let ttl_ms = self.ttl_ms.take();
+        let window_end = *window_end;
         for table in tables(input).iter().filter(|_| window_end.is_some()) {
             if self.late_table_of(table)?.is_some() {
                 let what = format!("late-rows.table for table {}, whose rows are updated and deleted,", table.name);

@@ -93,7 +93,8 @@ impl Lowering<'_> {
         pairs: Vec<Expr>,
         columns: &[usize],
     ) -> Result<usize> {
-        let (width, ttl_ms) = (join.left.columns.len(), self.ttl_ms.take());
+        let width = join.left.columns.len();
+        let ttl_ms = self.ttl_ms.take();
         let sides = [&join.left, &join.right];
         let condition = conjunction(join.condition.iter().cloned().chain(pairs));
         // Columns come in the order of the relation, whatever asks for them first: so their state stays the same.
@@ -288,11 +289,14 @@ struct Conditions {
 
 impl Conditions {
     fn new(join: &Join, predicate: Option<&Expr>, width: usize) -> Self {
-        let (mut inputs, mut pairs, mut above) = ([Vec::new(), Vec::new()], Vec::new(), Vec::new());
+        let mut inputs = [Vec::new(), Vec::new()];
+        let mut pairs = Vec::new();
+        let mut above = Vec::new();
         // What would leave out a version would make an older one the last.
         let versions = matches!(join.bounds, Some(TimeBounds::Version { .. }));
         for condition in predicate.into_iter().flat_map(conjuncts) {
-            let (left, right) = (!join.kind.pads(1), !join.kind.pads(0) && !versions);
+            let left = !join.kind.pads(1);
+            let right = !join.kind.pads(0) && !versions;
             match Reads::of(&condition, width) {
                 _ if weir_functions::reads_watermark(&condition) => above.push(condition),
                 Reads::Left if left => inputs[0].push(condition),

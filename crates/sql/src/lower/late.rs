@@ -56,7 +56,8 @@ impl Lowering<'_> {
         let scope = Scope::nameless(input);
         let cx = Context::new(scope, table.location, self.time_zone);
         let written = columns.iter().zip(table.writable()).map(|(index, written)| {
-            let (found, target) = (&input[*index], &table.columns[written]);
+            let found = &input[*index];
+            let target = &table.columns[written];
             let value = Value::new(column(*index), found.data_type.clone(), found.nullable);
             table.written(written, cx.assign(Assignment { value, name: &found.name, target })?)
         });
@@ -78,7 +79,8 @@ pub(super) fn late_columns(table: &Table, base: &Rel, pre: &mut PreCalc) -> Resu
         .map(|index| {
             let name = &table.columns[index].name;
             let mut named = (0..base.columns.len()).filter(|index| base.columns[*index].name == *name);
-            let (first, second) = (named.next(), named.next());
+            let first = named.next();
+            let second = named.next();
             if second.is_some() {
                 let message =
                     format!("column {name} of the late-rows.table {} is ambiguous in the window's input", table.name);

@@ -38,7 +38,9 @@ pub(crate) struct Lowering<'a> {
 
 impl<'a> Lowering<'a> {
     pub(crate) fn new(catalog: &'a Catalog, time_zone: &'a str) -> Self {
-        let (sources, aggregates, each) = (HashMap::new(), HashMap::new(), HashMap::new());
+        let sources = HashMap::new();
+        let aggregates = HashMap::new();
+        let each = HashMap::new();
         Self {
             nodes: Vec::new(),
             catalog,

@@ -97,7 +97,9 @@ fn node_of(variable: &Variable, pre: &mut PreCalc) -> Result<VariableNode> {
         }
         None => None,
     };
-    let (rows_min, rows_max, greedy) = (*rows_min, *rows_max, *greedy);
+    let rows_min = *rows_min;
+    let rows_max = *rows_max;
+    let greedy = *greedy;
     Ok(VariableNode { name: name.clone(), rows_min, rows_max, greedy, column, condition })
 }
 

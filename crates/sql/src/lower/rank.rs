@@ -75,7 +75,8 @@ impl Lowering<'_> {
             let order = if time == Time::Event { sorted(&mut pre, order)? } else { Vec::new() };
             let count =
                 AggregateSpec { function: AggregateFunction::Count, argument: None, distinct: false, filter: None };
-            let (frame, aggregates) = (Frame::Rows { preceding: None }, vec![count]);
+            let frame = Frame::Rows { preceding: None };
+            let aggregates = vec![count];
             let spec = OverSpec { keys, order, frame, aggregates, mode: mode(Some(time)) };
             return self.stateful(rel, input, &pre, NodeKind::Over(spec), columns);
         }
@@ -167,7 +168,8 @@ fn add_all(pre: &mut PreCalc, exprs: &[Expr]) -> Result<Vec<usize>> {
 
 pub(super) fn sorted(pre: &mut PreCalc, order: &[Sort]) -> Result<Vec<SortColumn>> {
     let sort = |Sort { expr, descending, nulls_first }: &Sort| {
-        let (descending, nulls_first) = (*descending, *nulls_first);
+        let descending = *descending;
+        let nulls_first = *nulls_first;
         Ok(SortColumn { column: pre.add(expr.clone(), "")?, descending, nulls_first })
     };
     order.iter().map(sort).collect()

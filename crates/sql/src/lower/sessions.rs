@@ -25,7 +25,8 @@ impl Lowering<'_> {
 
 fn gathered(rel: &Arc<Rel>) -> Result<Arc<Rel>> {
     let Kind::Window { input, partition, .. } = &rel.kind else { return Err(Error::internal("no sessions")) };
-    let (width, keys) = (input.columns.len(), partition.as_deref().unwrap_or_default());
+    let width = input.columns.len();
+    let keys = partition.as_deref().unwrap_or_default();
     let row = registry().function("$row").map_err(internal)?.call((0..width).map(column).collect());
     let row_type = row.get_type(&numbered_schema(&rel.columns)?).map_err(internal)?;
     let DataType::Struct(fields) = &row_type else { return Err(Error::internal("a row without fields")) };
@@ -54,7 +55,8 @@ fn gathered(rel: &Arc<Rel>) -> Result<Arc<Rel>> {
         hint: None,
     };
     let sessions = Arc::new(Rel { kind, columns });
-    let (first, array) = (sessions.columns.len(), column(keys.len()));
+    let first = sessions.columns.len();
+    let array = column(keys.len());
     let columns = passed_on(&sessions.columns).into_iter().chain(found).collect();
     let each = Correlate::Unnest { array, outer: false, condition: None };
     let rows = Arc::new(Rel { kind: Kind::Correlate { input: sessions, each }, columns });

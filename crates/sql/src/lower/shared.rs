@@ -53,7 +53,8 @@ impl Lowering<'_> {
 
     fn same_rows(&self, a: &[Input], b: &[Input]) -> bool {
         let same = |a: &Input, b: &Input| {
-            let (from, other) = (&self.nodes[a.from], &self.nodes[b.from]);
+            let from = &self.nodes[a.from];
+            let other = &self.nodes[b.from];
             let computes_same = || match (&from.kind, &other.kind) {
                 (
                     NodeKind::Calc { predicate, exprs },

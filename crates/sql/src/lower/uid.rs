@@ -191,7 +191,8 @@ impl Uids {
         let condition =
             condition.as_ref().filter(|_| *kind != JoinKind::Inner).map(|condition| text(condition, &column));
         let bounded = if bounds.is_some() { " within" } else { "" };
-        let (left, right) = (self.rows_form(left), self.rows_form(right));
+        let left = self.rows_form(left);
+        let right = self.rows_form(right);
         let kind = uid_text::join_kind(*kind);
         format!("join {kind}{bounded}|{left}|{right}|{}|{}", keys.join(","), condition.unwrap_or_default())
     }

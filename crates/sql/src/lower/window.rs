@@ -35,7 +35,9 @@ impl Lowering<'_> {
             }
         };
         let mut exprs: Vec<Expr> = (0..rel.columns.len()).map(column).collect();
-        let (start, end, time) = (rel.columns.len() - 3, rel.columns.len() - 2, rel.columns.len() - 1);
+        let start = rel.columns.len() - 3;
+        let end = rel.columns.len() - 2;
+        let time = rel.columns.len() - 1;
         // Windows that are grouped again are told apart by their last slide or step; they start where they did.
         match windowed.grouped_again {
             Some(WindowSpec::Hop { size_ms, .. }) => {
@@ -54,7 +56,8 @@ impl Lowering<'_> {
         let Kind::Aggregate { keys, sets, calls, .. } = &rel.kind else {
             return Err(Error::internal("not an aggregate"));
         };
-        let (base, before) = (&windowed.base, self.nodes.len());
+        let base = &windowed.base;
+        let before = self.nodes.len();
         let mut pre = PreCalc::new(base)?;
         let over = |expr: &Expr| -> Result<Expr> {
             windowed.over_base(substitute(expr, &mut |index| windowed.exprs[index].clone()))
@@ -190,7 +193,8 @@ impl<'r> Windowed<'r> {
         if drawn.is_empty() {
             return Ok(self);
         }
-        let (width, more) = (self.base.columns.len(), drawn.len());
+        let width = self.base.columns.len();
+        let more = drawn.len();
         // What was drawn later stands further down in the script: what was drawn before may read it.
         let places: Vec<usize> = (width..width + more).rev().collect();
         let over = |expr: &Expr| {
@@ -202,9 +206,10 @@ impl<'r> Windowed<'r> {
         let mut base = Arc::clone(&self.base);
         for expr in drawn.into_iter().rev() {
             let expr = resolve(&self.over_base(expr)?, &places)?;
-            let (mut columns, schema) = (base.columns.clone(), numbered_schema(&base.columns)?);
-            let (data_type, nullable) =
-                (expr.get_type(&schema).map_err(internal)?, expr.nullable(&schema).map_err(internal)?);
+            let mut columns = base.columns.clone();
+            let schema = numbered_schema(&base.columns)?;
+            let data_type = expr.get_type(&schema).map_err(internal)?;
+            let nullable = expr.nullable(&schema).map_err(internal)?;
             let exprs = (0..columns.len()).map(column).chain([expr]).collect();
             columns.push(Column::plain(format!("$drawn{}", columns.len() - width), data_type, nullable));
             base = Arc::new(Rel { kind: Kind::Calc { input: base, predicate: None, exprs }, columns });

@@ -117,7 +117,8 @@ impl<'a> Facts<'a> {
                 let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
                 // What was measured may change: no key follows from it.
                 let rows = rows.or_else(|| self.size(&table.name, &table.connector));
-                let (rows, changes) = (rows.map(|rows| rows as f64), !table.connector.brings().is_inserts());
+                let rows = rows.map(|rows| rows as f64);
+                let changes = !table.connector.brings().is_inserts();
                 RelStats { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
             }
             Kind::Calc { input, predicate, exprs } => {
@@ -135,8 +136,8 @@ impl<'a> Facts<'a> {
                 let known = self.of(input).moved(|index| place(keys, index).filter(|_| sets.is_empty()));
                 let is_windowed = matches!(rel.kind, Kind::Aggregate { .. } | Kind::Group { window_end: Some(_), .. });
                 let borders = keys.len() + calls.len()..rel.columns.len().saturating_sub(1);
-                let (keys, changes) =
-                    (vec![(0..keys.len()).chain(borders).collect()], known.changes || !calls.is_empty());
+                let keys = vec![(0..keys.len()).chain(borders).collect()];
+                let changes = known.changes || !calls.is_empty();
                 let name = format!("an aggregate of {}", known.name);
                 RelStats {
                     name: shortened(name),
@@ -162,7 +163,8 @@ impl<'a> Facts<'a> {
             Kind::Union(inputs) => {
                 let inputs: Vec<Rc<RelStats>> = inputs.iter().map(|input| self.of(input)).collect();
                 let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
-                let (name, rows) = (shortened(names.join(" and ")), inputs.iter().map(|input| input.rows).sum());
+                let name = shortened(names.join(" and "));
+                let rows = inputs.iter().map(|input| input.rows).sum();
                 let changes = inputs.iter().any(|input| input.changes);
                 RelStats { name, keys: Vec::new(), filters: Vec::new(), rows, share: 1.0, changes }
             }
@@ -171,7 +173,9 @@ impl<'a> Facts<'a> {
     }
 
     fn joined(&mut self, join: &Join) -> RelStats {
-        let (left, right, width) = (self.of(&join.left), self.of(&join.right), join.left.columns.len());
+        let left = self.of(&join.left);
+        let right = self.of(&join.right);
+        let width = join.left.columns.len();
         let takes_back = !matches!(join.kind, JoinKind::Inner | JoinKind::Semi) || left.changes || right.changes;
         let changes = takes_back && join.bounds.is_none();
         if join.kind.is_filter() {
@@ -181,9 +185,11 @@ impl<'a> Facts<'a> {
             let compared: Columns = join.keys.iter().filter_map(|key| uncast(&key.sides[side])).collect();
             known.keys.iter().any(|key| key.is_subset(&compared))
         };
-        let (left_once, right_once) = (is_by_key(1, &right), is_by_key(0, &left));
+        let left_once = is_by_key(1, &right);
+        let right_once = is_by_key(0, &left);
         let right = right.moved(|index| Some(width + index));
-        let (mut keys, mut filters) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut filters = Vec::new();
         for (known, comes_once, is_padded) in
             [(&*left, left_once, join.kind.pads(1)), (&right, right_once, join.kind.pads(0))]
         {

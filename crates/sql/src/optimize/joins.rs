@@ -38,7 +38,8 @@ impl Optimizer<'_> {
         let taken = filters.iter().map(|filter| asked.take(kind, filter, width)).collect();
         self.add_implied(&mut asked, kind, join);
         let Asked { of_sides: [of_left, of_right], keys, of_pairs } = asked;
-        let (left, right) = (self.passing(&join.left, of_left)?, self.passing(&join.right, of_right)?);
+        let left = self.passing(&join.left, of_left)?;
+        let right = self.passing(&join.right, of_right)?;
         let why = self.staying.get(&Arc::as_ptr(rel)).cloned().flatten();
         let placement = why.map(|why| Placement { name: None, why }).or_else(|| join.placement.clone());
         let is_same = join.condition.iter().flat_map(conjuncts).eq(of_pairs.iter().cloned());
@@ -74,7 +75,8 @@ impl Optimizer<'_> {
 
     /// Filters of a side that follow from others: from an OR about pairs, and from a filter of the other side's key.
     fn add_implied(&mut self, asked: &mut Asked, kind: JoinKind, join: &Join) {
-        let (sides, width) = ([&join.left, &join.right], join.left.columns.len());
+        let sides = [&join.left, &join.right];
+        let width = join.left.columns.len();
         let known = sides.map(|side| self.facts.of(side));
         for side in (0..2).filter(|side| !gives_alone(kind, *side)) {
             let reads = [Reads::Left, Reads::Right][side];
@@ -109,7 +111,8 @@ impl Optimizer<'_> {
                 _ => false,
             }
         };
-        let (left, right) = (self.facts.of(&join.left), self.facts.of(&join.right));
+        let left = self.facts.of(&join.left);
+        let right = self.facts.of(&join.right);
         let is_small = |rel: &Rel, known: &RelStats| known.is_single() || is_of_script(rel);
         if !join.keys.is_empty()
             || join.condition.iter().flat_map(conjuncts).any(is_range)

@@ -64,7 +64,9 @@ impl<'a> Optimizer<'a> {
         reorders: bool,
         written: &[&Arc<Rel>],
     ) -> Self {
-        let (mut seen, mut shared, mut waiting) = (HashSet::new(), HashSet::new(), written.to_vec());
+        let mut seen = HashSet::new();
+        let mut shared = HashSet::new();
+        let mut waiting = written.to_vec();
         while let Some(rel) = waiting.pop() {
             match seen.insert(Arc::as_ptr(rel)) {
                 true => waiting.extend(rel.inputs()),

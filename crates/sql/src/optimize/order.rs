@@ -128,8 +128,8 @@ impl<'r> Order<'r> {
             Joins::Like(uids) => Some(uids.iter().filter_map(|uid| uid.get(..uid_prefix("").len())).collect()),
             Joins::Anew | Joins::AsWritten => None,
         };
-        let (sides, names) =
-            (known.iter().enumerate().map(side).collect(), known.iter().map(|known| known.name.clone()).collect());
+        let sides = known.iter().enumerate().map(side).collect();
+        let names = known.iter().map(|known| known.name.clone()).collect();
         let mut order = Self { region, equal: Equalities::of(region), reads, names, sides, restored };
         order.guess_rows(&known);
         order
@@ -179,7 +179,8 @@ impl<'r> Order<'r> {
 
     /// The best of the joins that `may` be, one after the other.
     fn chosen(&self, may: impl Fn([Set; 2]) -> bool) -> Vec<(EdgeKind, Step)> {
-        let (mut sides, mut steps) = (self.sides.clone(), Vec::new());
+        let mut sides = self.sides.clone();
+        let mut steps = Vec::new();
         loop {
             let pairs = (0..sides.len()).flat_map(|left| (left + 1..sides.len()).map(move |right| [left, right]));
             let pairs = pairs.filter(|pair| may(pair.map(|side| sides[side].set)));
@@ -211,7 +212,8 @@ impl<'r> Order<'r> {
 
     fn candidate(&self, all: &[Side], sides: [usize; 2]) -> Candidate {
         let [left, right] = sides.map(|side| &all[side]);
-        let (sets, set) = ([left.set, right.set], left.set | right.set);
+        let sets = [left.set, right.set];
+        let set = left.set | right.set;
         let ties: Vec<Tie<'_>> = self.equal.between(sets).collect();
         let is_by_key = self.is_by_key([left, right], &ties);
         let is_single = [left, right].iter().any(|side| side.keys.iter().any(BTreeSet::is_empty));

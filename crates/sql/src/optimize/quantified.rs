@@ -105,13 +105,15 @@ fn by_extremes(own: &Join, Comparison { sides: [left, right], op }: &Comparison)
 /// those whose bits `unknown` has. The right side is boiled down to what is compared and which of the others are NULL, so that each row
 /// meets a few at most.
 fn without_unknown(rows: Arc<Rel>, own: &Join, comparisons: &[Comparison], unknown: usize) -> Result<Arc<Rel>> {
-    let (schema, width) = (numbered_schema(&own.right.columns)?, own.left.columns.len());
+    let schema = numbered_schema(&own.right.columns)?;
+    let width = own.left.columns.len();
     let among = |wanted: bool| {
         let picked = comparisons.iter().enumerate().filter(move |(bit, _)| (unknown >> bit & 1 == 1) == wanted);
         picked.map(|(_, comparison)| &comparison.sides)
     };
     let equal = among(false).map(|sides| Key { sides: sides.clone(), nulls_equal: false });
-    let (mut keys, mut on) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut on = Vec::new();
     for Key { sides: [left, right], nulls_equal } in own.keys.iter().cloned().chain(equal) {
         let data_type = right.get_type(&schema).map_err(internal)?;
         on.push(Key { sides: [left, column(keys.len())], nulls_equal }.condition(width));

@@ -165,8 +165,10 @@ impl Planner<'_> {
         let columns = columns_as_selected(definition, &rel.columns, &names)?;
         let definition = CreateTable { columns, query: None, order: Vec::new(), ..definition.clone() };
         self.declare(&definition, at)?;
-        let (table, query) = (definition.name, Box::new(query.clone()));
-        let (partition, columns) = (Vec::new(), names);
+        let table = definition.name;
+        let query = Box::new(query.clone());
+        let partition = Vec::new();
+        let columns = names;
         let write = self.insert(&Insert { location: at, table, partition, columns, query, statement_set: None })?;
         self.add_write(write, None);
         Ok(())

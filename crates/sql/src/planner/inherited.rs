@@ -135,7 +135,8 @@ impl<'c> Inherited<'c> {
         let is_it = |declared: &&&Declaration| declared.kind != ObjectKind::Function && declared.name == name.value;
         let Some(found) = self.declared.iter().find(is_it).filter(|_| self.session.is_none()) else { return };
         if self.hidden.insert((found.kind, found.name.clone())) {
-            let (kind, name) = (found.kind, &found.name);
+            let kind = found.kind;
+            let name = &found.name;
             self.remarks.push(format!(
                 "line {}: {kind} {name} is dropped for this script only; use `weir sql` to drop it permanently",
                 at.line

@@ -54,7 +54,9 @@ impl Binder<'_> {
         }
         let groups = &written_out(Context::new(source.scope(), at, self.time_zone), groups, &selection.items);
         let of_rows = Scalars::new(self);
-        let (calls, overs, scalars) = (RefCell::new(Vec::new()), Overs::new(windows), Scalars::of_groups(&of_rows));
+        let calls = RefCell::new(Vec::new());
+        let overs = Overs::new(windows);
+        let scalars = Scalars::of_groups(&of_rows);
         let grouped = self.group_window(source, groups, at)?;
         let group_window = grouped.as_ref().map(|(_, window)| *window);
         let source = grouped.as_ref().map_or(source, |(windowed, _)| windowed);
@@ -140,11 +142,13 @@ impl Binder<'_> {
         }
         if !overs.is_empty() {
             // What HAVING takes out is neither ranked nor framed.
-            let (columns, exprs) = (input.columns.clone(), (0..input.columns.len()).map(column).collect());
+            let columns = input.columns.clone();
+            let exprs = (0..input.columns.len()).map(column).collect();
             input = Arc::new(Rel { kind: Kind::Calc { input, predicate: filter.take(), exprs }, columns });
         }
         let (input, results) = with_calls(input, overs);
-        let (mut exprs, mut columns) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
+        let mut exprs = Vec::with_capacity(items.len());
+        let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {
             let value = Value { expr: scalars.resolve(&resolve(&value.expr, &results)?), ..value };
             columns.push(item.column(index, &value, &input.columns)?);
@@ -165,8 +169,10 @@ fn closing(aggregate: Rel) -> Arc<Rel> {
     };
     // The borders come first, since the last key may be the number of a grouping set.
     let borders: Vec<usize> = [start, end].into_iter().chain(border(Role::WindowTime)).collect();
-    let (lead, results) = (borders.len(), aggregate.columns.len() - 3);
-    let (calls, hint) = (calls.clone(), hint.clone());
+    let lead = borders.len();
+    let results = aggregate.columns.len() - 3;
+    let calls = calls.clone();
+    let hint = hint.clone();
     let kind = Kind::Group {
         input: Arc::clone(input),
         keys: borders.into_iter().map(column).chain(keys.iter().cloned()).collect(),

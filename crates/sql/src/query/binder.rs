@@ -67,7 +67,8 @@ impl<'a> Binder<'a> {
     /// Binds a subquery that may name these columns, as values of the row that is returned.
     pub(super) fn correlated(&self, around: Scope<'_>) -> (Self, OuterRow) {
         let row = OuterRow(self.catalog.number());
-        let (columns, relations) = (around.columns.to_vec(), around.relations.to_vec());
+        let columns = around.columns.to_vec();
+        let relations = around.relations.to_vec();
         let outer = Some(Rc::new(Outer { row, columns, relations, outer: self.outer.clone() }));
         (Self { outer, ..self.within() }, row)
     }

@@ -63,7 +63,8 @@ impl Scalars<'_> {
             self.take(&placeholder, |scalar| column_index(&scalar.value).is_some())?;
         let value = replaced(value, &placeholder, &found);
         let there = (lit(true), Column::plain("$there", DataType::Boolean, false));
-        let (mark, passed) = (column(rows.rel.columns.len()).is_not_null(), rows.rel.columns.clone());
+        let mark = column(rows.rel.columns.len()).is_not_null();
+        let passed = rows.rel.columns.clone();
         rows.rel = rows.rel.project((0..).map(column).zip(passed).chain([there]));
         // No column has this number, and its type is asked by nobody: it is replaced before the join is made.
         let named = rows.row.value(usize::MAX, &Column::plain("$own", DataType::Null, true));

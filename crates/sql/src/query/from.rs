@@ -85,7 +85,8 @@ impl Binder<'_> {
                 if has_subquery(condition) {
                     return self.join_asking(kind, [left, right], condition, at);
                 }
-                let (columns, relations) = (both(&left, &right), relations(&left, &right));
+                let columns = both(&left, &right);
+                let relations = relations(&left, &right);
                 let scope = Scope { columns: &columns, relations: &relations };
                 let on = self.context(scope, start(condition.span(), at)).condition(condition)?.expr;
                 combined(kind, left, right, vec![on])
@@ -113,12 +114,15 @@ impl Binder<'_> {
                 names.filter(in_right).map(|name| (name.clone(), at)).collect()
             }
         };
-        let (columns, width) = (both(&left, &right), left.rel.columns.len());
+        let columns = both(&left, &right);
+        let width = left.rel.columns.len();
         let value = |index: usize| Value::new(column(index), columns[index].data_type.clone(), columns[index].nullable);
-        let (mut on, mut merged) = (Vec::new(), Vec::new());
+        let mut on = Vec::new();
+        let mut merged = Vec::new();
         for (name, at) in names {
             let of = |source: &Source| Context::new(source.scope(), at, self.time_zone).column_named(&name);
-            let (one, other) = (of(&left)?, width + of(&right)?);
+            let one = of(&left)?;
+            let other = width + of(&right)?;
             let cx = Context::new(Scope::nameless(&columns), at, self.time_zone);
             on.push(cx.equal(value(one), value(other))?.expr);
             merged.push((name, one, other, at));
@@ -127,7 +131,8 @@ impl Binder<'_> {
         if merged.is_empty() {
             return Ok(source);
         }
-        let (mut standing, mut hides) = (Vec::with_capacity(merged.len()), Vec::new());
+        let mut standing = Vec::with_capacity(merged.len());
+        let mut hides = Vec::new();
         let mut added: Vec<(Expr, Column)> = Vec::new();
         for (name, one, other, at) in merged {
             hides.extend([one, other]);

@@ -31,7 +31,8 @@ fn calls(hints: &[ast::OptimizerHint], at: Location) -> Result<Vec<(String, Stri
     let mut hints = hints.iter().filter(is_hint).map(|hint| hint.text.trim());
     let Some(text) = hints.next() else { return Ok(Vec::new()) };
     refuse_if(hints.next().is_some(), at, "more than one query hint", UID_HINT)?;
-    let (mut calls, mut rest) = (Vec::new(), text);
+    let mut calls = Vec::new();
+    let mut rest = text;
     loop {
         let call = rest.split_once('(').and_then(|(name, rest)| Some((name, rest.split_once(')')?)));
         let is_known = |name: &str| {
@@ -97,7 +98,8 @@ pub(super) fn in_hinted_order(source: &Source, hints: &[ast::OptimizerHint], at:
         order.push(set);
     }
     let others: Vec<Set> = (0..region.relations.len()).map(|at| 1 << at).filter(|set| !order.contains(set)).collect();
-    let (mut joined, mut steps) = (order[0], Vec::new());
+    let mut joined = order[0];
+    let mut steps = Vec::new();
     for set in order[1..].iter().chain(&others).copied() {
         let sides = if joined.trailing_zeros() < set.trailing_zeros() { [joined, set] } else { [set, joined] };
         steps.push(Step { sides, why: format!("as JOIN_ORDER({names}) says") });
@@ -134,7 +136,8 @@ impl StateTtls {
             let malformed = || unsupported(at, format!("the query hint STATE_TTL({ttls})"), UID_HINT);
             for ttl in ttls.split(',') {
                 let (table, time) = ttl.split_once('=').ok_or_else(malformed)?;
-                let (table, time) = (quoted(table).ok_or_else(malformed)?, quoted(time).ok_or_else(malformed)?);
+                let table = quoted(table).ok_or_else(malformed)?;
+                let time = quoted(time).ok_or_else(malformed)?;
                 let relations = select.from.iter().flat_map(|from| {
                     std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation))
                 });
@@ -162,7 +165,8 @@ impl StateTtls {
 
     /// The relation of the query, whose own state lives as long as is left to say.
     pub(crate) fn apply_to(self, rel: Arc<Rel>) -> Result<Arc<Rel>> {
-        let (at, columns) = (self.at, rel.columns.clone());
+        let at = self.at;
+        let columns = rel.columns.clone();
         Ok(match self.rest()? {
             None => rel,
             Some(ttl_ms) => Arc::new(Rel { kind: Kind::StateTtl { input: rel, ttl_ms, at }, columns }),

@@ -79,7 +79,8 @@ impl Binder<'_> {
         let first = source.rel.columns.len() - keys.len();
         let of_key = |index: usize| Item::of_column(first + index, &source.rel.columns[first + index], at);
         let items: Vec<Item<'_>> = (0..keys.len()).map(of_key).chain(selected).collect();
-        let (windows, mut selection) = (&select.named_window, Selection::new(items, sorts, false));
+        let windows = &select.named_window;
+        let mut selection = Selection::new(items, sorts, false);
         let aggregated = match aggregates {
             true => binder.aggregate(&source, &groups, &mut selection, None, (windows, None), at)?,
             false => None,
@@ -104,7 +105,8 @@ impl Binder<'_> {
         let mut columns = source.rel.columns.clone();
         let mut groups = Vec::with_capacity(keys.len());
         for (index, key) in keys.iter().enumerate() {
-            let (expr, name) = (&key.sides[1], format!("$key{index}"));
+            let expr = &key.sides[1];
+            let name = format!("$key{index}");
             let data_type = expr.get_type(&schema).map_err(internal)?;
             let found = Column::plain(&name, data_type, expr.nullable(&schema).map_err(internal)?);
             groupable(&Value::new(expr.clone(), found.data_type.clone(), found.nullable), at)?;

@@ -44,7 +44,8 @@ impl Binder<'_> {
         refuse_if(!known, at, "this JOIN with LATERAL", "INNER, CROSS and LEFT JOIN are supported.")?;
         let Rows { rel, row, keys, aggregates: _, order } = self.rows_of_each(left.scope(), subquery, at)?;
         let rel = self.with_empty_aggregates(rel, row, Needed::Values);
-        let (first, selected) = (keys.len(), keys.len()..rel.columns.len() - order.hidden);
+        let first = keys.len();
+        let selected = keys.len()..rel.columns.len() - order.hidden;
         // What is selected comes first, since it can be named; the keys are behind it.
         let mut columns = rel.columns[selected.clone()].to_vec();
         if let Some(alias) = alias {
@@ -64,7 +65,8 @@ impl Binder<'_> {
         match constraint {
             JoinConstraint::None => {}
             JoinConstraint::On(condition) => {
-                let (columns, relations) = (both(&left, &right), relations(&left, &right));
+                let columns = both(&left, &right);
+                let relations = relations(&left, &right);
                 let scope = Scope { columns: &columns, relations: &relations };
                 let cx = self.context(scope, start(condition.span(), at));
                 on.push(cx.condition(condition)?.expr);
@@ -86,7 +88,8 @@ impl Binder<'_> {
             return self.rows(outer, query, at);
         };
         let mut rows = self.rows_by_key(outer, select, sorts, at)?;
-        let (keys, by) = ((0..rows.keys.len()).map(column).collect(), std::mem::take(&mut rows.order.by));
+        let keys = (0..rows.keys.len()).map(column).collect();
+        let by = std::mem::take(&mut rows.order.by);
         let width = rows.rel.columns.len();
         let ranked = self.limited_by_key(query, (rows.rel, by), keys, at)?;
         // The rank is the last column, and hidden as others that only ORDER BY names.

@@ -203,12 +203,16 @@ impl Parts {
     /// The table's columns are those from `width` on.
     fn of(condition: &Expr, width: usize) -> Self {
         let side = |expr: &Expr| {
-            let (mut row, mut table) = (false, false);
+            let mut row = false;
+            let mut table = false;
             columns_of(expr, &mut |index| if index < width { row = true } else { table = true });
             (row, table)
         };
         let over_table = |expr: &Expr| substitute(expr, &mut |index| column(index - width));
-        let (mut keys, mut filters, mut of_row, mut rest) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut filters = Vec::new();
+        let mut of_row = Vec::new();
+        let mut rest = Vec::new();
         for conjunct in conjuncts(condition) {
             if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &conjunct {
                 match (side(left), side(right)) {
@@ -229,7 +233,8 @@ impl Parts {
                 (true, true) => rest.push(conjunct),
             }
         }
-        let (filter, of_row) = (conjunction(filters), conjunction(of_row));
+        let filter = conjunction(filters);
+        let of_row = conjunction(of_row);
         Self { keys, filter, of_row, rest: conjunction(rest) }
     }
 }

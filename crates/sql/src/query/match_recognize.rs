@@ -107,11 +107,13 @@ impl Binder<'_> {
 
 /// Matches with the columns of their key, which come first, and what is measured of them.
 fn projected(input: Arc<Rel>, keys: usize, measured: Vec<(&ast::Ident, Location, Value)>) -> Result<Arc<Rel>> {
-    let (schema, mut columns) = (numbered_schema(&input.columns)?, input.columns[..keys].to_vec());
+    let schema = numbered_schema(&input.columns)?;
+    let mut columns = input.columns[..keys].to_vec();
     let mut exprs: Vec<Expr> = (0..keys).map(column).collect();
     for (alias, place, value) in measured {
         let nullable = value.expr.nullable(&schema).map_err(internal)?;
-        let (role, at) = (Role::of(&value.expr, &input.columns), Some(place));
+        let role = Role::of(&value.expr, &input.columns);
+        let at = Some(place);
         columns.push(Column { role, at, ..Column::plain(alias.value.clone(), value.data_type, nullable) });
         exprs.push(value.expr);
     }
@@ -138,7 +140,8 @@ fn ordered(cx: Context<'_>, order_by: &[ast::OrderByExpr], input: &Rel) -> Resul
 
 /// The column that a part of PARTITION BY names.
 fn partitioned(cx: Context<'_>, key: &ast::Expr, order: &[Sort]) -> Result<usize> {
-    let (value, place) = (cx.bind(key)?, start(key.span(), cx.at));
+    let value = cx.bind(key)?;
+    let place = start(key.span(), cx.at);
     let Some(index) = column_index(&value.expr) else {
         return Err(unsupported(place, "PARTITION BY anything but columns", "Compute it in a subquery."));
     };
@@ -187,7 +190,8 @@ impl<'a> Rows<'a> {
     fn bind(&self, expr: &ast::Expr, at: Location, readings: &mut Readings<'_>) -> Result<Value> {
         let navigation =
             Navigation { width: self.input.columns.len(), time: self.event_time, steps: RefCell::default() };
-        let (place, calls) = (start(expr.span(), at), RefCell::default());
+        let place = start(expr.span(), at);
+        let calls = RefCell::default();
         let scope = Scope { columns: &self.columns, relations: &self.relations };
         let cx = Context {
             navigation: Some(&navigation),
@@ -207,7 +211,8 @@ impl<'a> Rows<'a> {
         variables: &mut [Variable],
         at: Location,
     ) -> Result<Option<i64>> {
-        let (mut within_ms, mut defined) = (None, vec![false; variables.len()]);
+        let mut within_ms = None;
+        let mut defined = vec![false; variables.len()];
         for ast::SymbolDefinition { symbol, definition } in symbols {
             let place = start(symbol.span, at);
             if symbol.value == WITHIN && symbol.quote_style.is_none() {
@@ -242,7 +247,8 @@ impl<'a> Rows<'a> {
 
 /// What a condition says about the row alone, over the columns of the input, and the rest of it.
 fn divided(condition: &Expr, readings: &Readings<'_>) -> (Option<Expr>, Option<Expr>) {
-    let (mut row, mut rest) = (Vec::new(), Vec::new());
+    let mut row = Vec::new();
+    let mut rest = Vec::new();
     for conjunct in conjuncts(condition) {
         match readings.of_row(&conjunct).filter(|own| !can_fail(own)) {
             Some(own) if own == lit(ScalarValue::Boolean(Some(true))) => {}

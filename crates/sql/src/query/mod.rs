@@ -162,7 +162,8 @@ impl<'a> Binder<'a> {
         source.rel = self.filter_by_subqueries(&source, &asking, at)?;
         ttls.give_joins(&mut source);
         let hint = uid_hint(&select.optimizer_hints, at)?;
-        let (joins, mut hinted) = (from.len() > 1 || from.iter().any(|tables| !tables.joins.is_empty()), false);
+        let joins = from.len() > 1 || from.iter().any(|tables| !tables.joins.is_empty());
+        let mut hinted = false;
         if let Some(joined) = hint.as_ref().filter(|_| joins).and_then(|hint| join::with_hint(&source.rel, hint)) {
             (source.rel, hinted) = (joined, true);
         }
@@ -201,7 +202,8 @@ impl<'a> Binder<'a> {
         windows: &[ast::NamedWindowDefinition],
         at: Location,
     ) -> Result<Arc<Rel>> {
-        let (overs, scalars) = (Overs::new(windows), Scalars::new(self));
+        let overs = Overs::new(windows);
+        let scalars = Scalars::new(self);
         let plain = self.context(source.scope(), at);
         let cx = Context { overs: Some(&overs), scalars: Some(&scalars), ..plain };
         let mut values = selection.bind(cx)?;

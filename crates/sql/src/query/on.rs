@@ -33,11 +33,14 @@ impl Binder<'_> {
             let (source, asking) = self.filter(combined(kind, left, right, Vec::new())?, Some(condition), at)?;
             return Ok(Source { rel: self.filter_by_subqueries(&source, &asking, at)?, ..source });
         }
-        let (columns, relations, width) = (both(&left, &right), relations(&left, &right), left.rel.columns.len());
+        let columns = both(&left, &right);
+        let relations = relations(&left, &right);
+        let width = left.rel.columns.len();
         let scalars = Scalars::new(self);
         let plain = self.context(Scope { columns: &columns, relations: &relations }, at);
         let condition = Context { scalars: Some(&scalars), ..plain }.condition(condition)?.expr;
-        let (scalars, mut reads) = (scalars.found(), [false; 2]);
+        let scalars = scalars.found();
+        let mut reads = [false; 2];
         scalars.iter().for_each(|scalar| scalar.reads(&mut |index| reads[usize::from(index >= width)] = true));
         let over = |scalars: Vec<Scalar>, rewrite: &dyn Fn(&Expr) -> Expr| {
             scalars.into_iter().map(|scalar| scalar.over(|expr, _| Ok(rewrite(expr)))).collect::<Result<Vec<_>>>()

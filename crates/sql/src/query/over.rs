@@ -12,7 +12,8 @@ use crate::relations::{OverWindow, Ranking, Rel};
 /// The relation with the results of calls behind its columns, and where each of them is. Ranks come last, so that a filter by
 /// the last of them bounds it.
 pub(crate) fn with_calls(input: Arc<Rel>, calls: Vec<OverCall>) -> (Arc<Rel>, Vec<usize>) {
-    let (mut rel, mut columns) = (input, vec![0; calls.len()]);
+    let mut rel = input;
+    let mut columns = vec![0; calls.len()];
     let mut windows: Vec<(OverWindow, Vec<usize>, Location)> = Vec::new();
     for (index, call) in calls.iter().enumerate() {
         if matches!(call.function, OverFunction::Aggregate(_)) {

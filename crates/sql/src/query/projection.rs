@@ -171,7 +171,8 @@ impl Item<'_> {
             return Err(invalid(self.at, format!("column {name} nests more than {NESTED_MAX} types")));
         }
         let role = Role::of(&value.expr, input);
-        let (data_type, nullable) = (value.data_type.clone(), value.nullable);
+        let data_type = value.data_type.clone();
+        let nullable = value.nullable;
         let written = if let ItemExpr::Ast(expr) = self.expr { Some(expr) } else { None };
         let length = crate::bind::lengths::of(written, value, input);
         let is_shown_local = column_index(&value.expr).is_some_and(|index| input[index].is_shown_local);

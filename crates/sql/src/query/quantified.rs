@@ -49,8 +49,8 @@ impl Scalars<'_> {
         let wanted = asks.wanted(Context { overs: None, ..cx }, rel.columns.len())?;
         let schema = numbered_schema(&rel.columns)?;
         let pair = |(index, (wanted, found)): (usize, (Value, &Column))| {
-            let (nullable, found) =
-                (wanted.nullable, Value::new(column(index), found.data_type.clone(), found.nullable));
+            let nullable = wanted.nullable;
+            let found = Value::new(column(index), found.data_type.clone(), found.nullable);
             let Expr::BinaryExpr(compared) = cx.compared(wanted, asks.op, found.clone())?.expr else {
                 return Err(Error::internal("expected a comparison operator"));
             };
@@ -132,7 +132,8 @@ impl Question<'_> {
         let keys: Vec<_> = among(!unknown).enumerate().map(key).collect();
         // For each choice of the subquery's values: are they all NULL in some row, and the others in the row around?
         let (named, further) = self.named(pairs);
-        let (mut calls, mut cases) = (Vec::new(), Vec::new());
+        let mut calls = Vec::new();
+        let mut cases = Vec::new();
         for nulls in (0..=unknown).filter(|nulls| nulls & !unknown == 0) {
             let own = named.iter().enumerate().filter(|(bit, _)| (unknown & !nulls) >> bit & 1 == 1);
             let own = own.map(|(_, wanted)| wanted.clone().is_null());

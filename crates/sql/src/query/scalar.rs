@@ -81,7 +81,8 @@ impl<'a> Scalars<'a> {
         (windowed, at): (bool, Location),
     ) -> Result<(Source, Vec<Call>)> {
         for call in &calls {
-            let (mut own, mut outer) = (false, false);
+            let mut own = false;
+            let mut outer = false;
             for expr in call.argument.iter().chain(&call.filter) {
                 own |= expr.any_column_refs();
                 outer |= expr.contains_outer();
@@ -153,8 +154,10 @@ impl<'a> Scalars<'a> {
             return Err(invalid(at, format!("a scalar subquery must return one column, not {selected}"))
                 .with_hint("Select one."));
         }
-        let (data_type, mut value) = (rel.columns[width].data_type.clone(), column(width));
-        let (mut nullable, mut knows_nothing) = (true, true);
+        let data_type = rel.columns[width].data_type.clone();
+        let mut value = column(width);
+        let mut nullable = true;
+        let mut knows_nothing = true;
         // If HAVING or another query stands between the aggregate and the value, `value_of_nothing` does not know it.
         let needed = if aggregate_of(&rel, width).is_some() { Needed::ValuesIfAny } else { Needed::Values };
         rel = self.binder.with_empty_aggregates(rel, row, needed);
@@ -217,7 +220,8 @@ impl Scalar {
 
 /// The relation with subqueries joined to it, and their values.
 pub(crate) fn with_scalars(input: Arc<Rel>, scalars: Vec<Scalar>) -> Result<(Arc<Rel>, Joined)> {
-    let (mut rel, mut joined) = (input, Joined::default());
+    let mut rel = input;
+    let mut joined = Joined::default();
     for scalar in scalars {
         // It may be asked for the value of an earlier one.
         let Scalar { number, rows, keys, named, value, condition } = scalar.over(|expr, _| Ok(joined.resolve(expr)))?;

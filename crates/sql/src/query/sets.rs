@@ -64,7 +64,8 @@ impl Binder<'_> {
             }
         };
         let what = if all { format!("{op} ALL") } else { op.to_string() };
-        let (left, right) = (self.body(left, at)?, self.body(right, right_at)?);
+        let left = self.body(left, at)?;
+        let right = self.body(right, right_at)?;
         if branches(&left, 0) + branches(&right, 0) > BRANCHES_MAX {
             return Err(unsupported(
                 right_at,
@@ -73,8 +74,8 @@ impl Binder<'_> {
             ));
         }
         let columns = common(&left.columns, &right.columns, &what, (self.time_zone, right_at))?;
-        let (left, right) =
-            (self.cast_columns(left, &columns, right_at)?, self.cast_columns(right, &columns, right_at)?);
+        let left = self.cast_columns(left, &columns, right_at)?;
+        let right = self.cast_columns(right, &columns, right_at)?;
         match (op, all) {
             (SetOperator::Union, true) => Ok(union([left, right], columns)),
             (SetOperator::Union, false) => distinct(union([left, right], columns), None, right_at),
@@ -109,7 +110,8 @@ fn common(left: &[Column], right: &[Column], what: &str, (time_zone, at): (&str,
             (a, b) if a == b && !moves => a,
             _ => Role::Plain,
         };
-        let (nullable, weight) = (a.nullable || b.nullable, a.weight.max(b.weight));
+        let nullable = a.nullable || b.nullable;
+        let weight = a.weight.max(b.weight);
         let length = a.length.filter(|_| a.length == b.length);
         let is_shown_local = a.is_shown_local && b.is_shown_local;
         Ok(Column { name: a.name.clone(), data_type, nullable, role, length, is_shown_local, at: a.at, weight })

@@ -87,7 +87,8 @@ impl Binder<'_> {
             return Ok(Arc::new(Rel { kind: Kind::Calc { input, predicate: None, exprs }, columns: named }));
         }
         let function = |name: &str| weir_functions::registry().function(name).map_err(internal);
-        let (row, array) = (function("$row")?, function("$array")?);
+        let row = function("$row")?;
+        let array = function("$array")?;
         let mut columns: Vec<_> = columns.into_iter().map(Vec::into_iter).collect();
         let rows = values.rows.iter().map(|_| {
             let values = columns.iter_mut().filter_map(Iterator::next).map(|value| value.expr);

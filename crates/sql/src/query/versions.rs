@@ -81,7 +81,8 @@ impl Binder<'_> {
             return self.join_using(kind, [left, right], constraint, at, combine);
         };
         let at = start(condition.span(), at);
-        let (all, relations) = (both(&left, &right), relations(&left, &right));
+        let all = both(&left, &right);
+        let relations = relations(&left, &right);
         let cx = Context::new(Scope { columns: &all, relations: &relations }, at, self.time_zone);
         let on = vec![cx.condition(condition)?.expr];
         self.versioned(kind, [left, right], (&versions, time_of_left), on, at)
@@ -97,7 +98,8 @@ impl Binder<'_> {
         at: Location,
     ) -> Result<Source> {
         let &Versions { ref key, time, has_ends, .. } = versions;
-        let (all, relations) = (both(&left, &right), relations(&left, &right));
+        let all = both(&left, &right);
+        let relations = relations(&left, &right);
         let cx = Context::new(Scope { columns: &all, relations: &relations }, at, self.time_zone);
         let width = left.rel.columns.len();
         let (mut keys, mut rest): (Vec<Key>, Vec<Expr>) = (Vec::new(), Vec::new());
@@ -188,7 +190,8 @@ fn in_type_of_key(cx: Context<'_>, equality: Key, versions: &Rel, key: &[usize])
 /// The same rows without their last column.
 fn without_last(rel: Arc<Rel>) -> Arc<Rel> {
     let width = rel.columns.len() - 1;
-    let (columns, exprs) = (rel.columns[..width].to_vec(), (0..width).map(column).collect());
+    let columns = rel.columns[..width].to_vec();
+    let exprs = (0..width).map(column).collect();
     Arc::new(Rel { kind: Kind::Calc { input: rel, predicate: None, exprs }, columns })
 }
 
@@ -196,7 +199,8 @@ fn without_last(rel: Arc<Rel>) -> Arc<Rel> {
 fn versions(rel: &Arc<Rel>) -> Option<Versions> {
     match &rel.kind {
         Kind::Scan(table) => {
-            let (key, time) = (table.primary_key.clone(), table.watermark.as_ref()?.column);
+            let key = table.primary_key.clone();
+            let time = table.watermark.as_ref()?.column;
             (!key.is_empty()).then(|| Versions { rel: Arc::clone(rel), key, time, has_ends: false })
         }
         Kind::Calc { input, predicate: None, exprs } => projected(rel, versions(input)?, exprs),

@@ -54,7 +54,9 @@ impl Correlated {
         let keys: Vec<_> = read.iter().map(|(index, found)| (value(*index), found.clone())).collect();
         let domain = Arc::clone(without_subqueries(outer, &keys)).group(keys, Vec::new());
         let unpadded = all_rows(&rel).filter(|_| knows_nothing).map(Arc::as_ptr);
-        let (asked, done, reads) = (read.into_keys().collect(), HashMap::new(), HashMap::new());
+        let asked = read.into_keys().collect();
+        let done = HashMap::new();
+        let reads = HashMap::new();
         Ok((Unnesting { row, asked, domain, unpadded, at, done, reads }.of(&rel)?, on))
     }
 }
@@ -151,7 +153,8 @@ impl Unnesting {
         if self.is_the_same_for_all(rel) {
             return join(JoinKind::Inner, Arc::clone(rel), Arc::clone(&self.domain), Vec::new(), None);
         }
-        let (width, asked) = (rel.columns.len(), self.asked.len());
+        let width = rel.columns.len();
+        let asked = self.asked.len();
         // What is added to each row comes behind the domain's columns, and belongs before them.
         let in_place = |added: Rel, first: usize| {
             let behind = (first + asked..width + asked).chain(first..first + asked);
@@ -171,17 +174,21 @@ impl Unnesting {
             }
             Kind::Rank { input, ranking } => {
                 let first = input.columns.len();
-                let (keys, order) = (self.keys(&ranking.keys, first), self.order(&ranking.order, first));
+                let keys = self.keys(&ranking.keys, first);
+                let order = self.order(&ranking.order, first);
                 Ok(in_place(ranked(self.of(input)?, Ranking { keys, order, ..ranking.clone() }, self.at), first))
             }
             Kind::Over { input, window, calls } => {
                 let first = input.columns.len();
-                let (keys, order) = (self.keys(&window.keys, first), self.order(&window.order, first));
-                let (window, calls) = (OverWindow { keys, order, ..window.clone() }, self.calls(calls, first));
+                let keys = self.keys(&window.keys, first);
+                let order = self.order(&window.order, first);
+                let window = OverWindow { keys, order, ..window.clone() };
+                let calls = self.calls(calls, first);
                 Ok(in_place(aggregated(self.of(input)?, window, calls, self.at), first))
             }
             Kind::Correlate { input, each: Correlate::Unnest { array, outer, condition } } => {
-                let (first, input) = (input.columns.len(), self.of(input)?);
+                let first = input.columns.len();
+                let input = self.of(input)?;
                 let moved = |expr: &Expr| substitute(expr, &mut |at| column(if at < first { at } else { at + asked }));
                 let condition = condition.as_ref().map(|condition| self.read(&moved(condition), first));
                 let each = Correlate::Unnest { array: self.read(array, first), outer: *outer, condition };
@@ -224,7 +231,8 @@ impl Unnesting {
     }
 
     fn calc(&mut self, rel: &Rel, input: &Arc<Rel>, predicate: Option<&Expr>, exprs: &[Expr]) -> Result<Arc<Rel>> {
-        let (first, mut conditions) = (input.columns.len(), predicate.map(conjuncts).unwrap_or_default());
+        let first = input.columns.len();
+        let mut conditions = predicate.map(conjuncts).unwrap_or_default();
         let equal = if self.is_the_same_for_all(input) { self.equalities(&mut conditions) } else { None };
         let (input, values) = match equal {
             Some(values) => (Arc::clone(input), values),
@@ -245,7 +253,8 @@ impl Unnesting {
     fn equalities(&self, conditions: &mut Vec<Expr>) -> Option<Vec<Expr>> {
         let equal = |condition: &Expr, index: usize| {
             let Expr::BinaryExpr(binary) = condition else { return None };
-            let (left, right) = (binary.left.as_ref(), binary.right.as_ref());
+            let left = binary.left.as_ref();
+            let right = binary.right.as_ref();
             let is_it = |(outer, own): &(&Expr, &Expr)| {
                 self.row.index(outer) == Some(index) && !self.row.is_read_by(own) && !own.is_volatile()
             };
@@ -266,7 +275,9 @@ impl Unnesting {
 
     fn group(&mut self, rel: &Arc<Rel>) -> Result<Arc<Rel>> {
         let Kind::Group { input, keys, sets, calls, hint, .. } = &rel.kind else { return Ok(Arc::clone(rel)) };
-        let (width, asked, first) = (rel.columns.len(), self.asked.len(), input.columns.len());
+        let width = rel.columns.len();
+        let asked = self.asked.len();
+        let first = input.columns.len();
         let is_padded = keys.is_empty() && self.unpadded != Some(Arc::as_ptr(rel));
         if !self.reads_row(rel) {
             return self.padded(Arc::clone(rel), calls, 0);
@@ -338,8 +349,10 @@ impl Unnesting {
         unnests[0] |= !unnests[1];
         let mut side =
             |number: usize| if unnests[number] { self.of(sides[number]) } else { Ok(Arc::clone(sides[number])) };
-        let (left, right) = (side(0)?, side(1)?);
-        let (width, second) = (own.left.columns.len(), left.columns.len());
+        let left = side(0)?;
+        let right = side(1)?;
+        let width = own.left.columns.len();
+        let second = left.columns.len();
         let firsts = [width, second + own.right.columns.len()];
         let moved = |index: usize| if index < width { index } else { index - width + second };
         let condition = |condition: &Expr| {

@@ -75,7 +75,8 @@ impl Replacing<'_> {
             }
             Kind::Correlate { input, each } => same(Kind::Correlate { input: self.of(input)?, each: each.clone() }),
             Kind::Join(join) => {
-                let (left, right) = (self.of(&join.left), self.of(&join.right));
+                let left = self.of(&join.left);
+                let right = self.of(&join.right);
                 if left.is_none() && right.is_none() {
                     return None;
                 }
@@ -111,7 +112,8 @@ fn first_rows(rel: &Rel) -> Option<Rel> {
     let width = input.columns.len();
     let columns: Vec<Column> =
         passed(input, Passed::Reached(time)).into_iter().chain(rel.columns[width..].iter().cloned()).collect();
-    let (input, number) = (Arc::clone(input), column(width));
+    let input = Arc::clone(input);
+    let number = column(width);
     let kind = Kind::Rank { input, ranking: Ranking { from: 1, to: None, ..ranking.clone() } };
     let numbered = Arc::new(Rel { kind, columns: columns.clone() });
     let from = (ranking.from > 1).then(|| number.clone().gt_eq(lit(ranking.from as i64)));

@@ -35,7 +35,8 @@ pub(crate) enum Reads {
 impl Reads {
     /// For an expression over the columns of both, of which the first `width` are the left one's.
     pub(crate) fn of(expr: &Expr, width: usize) -> Self {
-        let (mut left, mut right) = (false, false);
+        let mut left = false;
+        let mut right = false;
         columns_of(expr, &mut |column| if column < width { left = true } else { right = true });
         match (left, right) {
             (false, false) => Reads::Neither,
@@ -60,7 +61,10 @@ pub(crate) fn join(
     hint: Option<String>,
 ) -> Result<Arc<Rel>> {
     let width = left.columns.len();
-    let (mut of_left, mut of_right_only, mut keys, mut rest) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut of_left = Vec::new();
+    let mut of_right_only = Vec::new();
+    let mut keys = Vec::new();
+    let mut rest = Vec::new();
     for condition in on.iter().flat_map(conjuncts) {
         match Reads::of(&condition, width) {
             Reads::Neither if matches!(condition, Expr::Literal(ScalarValue::Boolean(Some(true)), _)) => {}
@@ -77,7 +81,8 @@ pub(crate) fn join(
             Reads::Neither | Reads::Left | Reads::Right => rest.push(condition),
         }
     }
-    let (left, right) = (filtered(left, of_left)?, filtered(right, of_right_only)?);
+    let left = filtered(left, of_left)?;
+    let right = filtered(right, of_right_only)?;
     let bounds = bounds::find(&left.columns, &right.columns, &keys, &rest);
     let columns = columns(kind, &left, &right, bounds.as_ref());
     let condition = conjunction(rest);
@@ -252,7 +257,10 @@ impl Join {
                 conditions.into_iter().partition(|condition| Reads::of(condition, width) == Reads::Left);
             return self.filtered_versions(kind, of_left, above);
         }
-        let (mut on, mut of_left, mut of_right_only, mut above) = (self.on(), Vec::new(), Vec::new(), Vec::new());
+        let mut on = self.on();
+        let mut of_left = Vec::new();
+        let mut of_right_only = Vec::new();
+        let mut above = Vec::new();
         for condition in conditions {
             match (kind, Reads::of(&condition, width)) {
                 (JoinKind::Inner, _) => on.push(condition),
@@ -261,8 +269,8 @@ impl Join {
                 _ => above.push(condition),
             }
         }
-        let (left, right) =
-            (filtered(Arc::clone(&self.left), of_left)?, filtered(Arc::clone(&self.right), of_right_only)?);
+        let left = filtered(Arc::clone(&self.left), of_left)?;
+        let right = filtered(Arc::clone(&self.right), of_right_only)?;
         Ok(with_ttls(join(kind, left, right, on, self.hint.clone())?, self.ttls_ms).filter(above))
     }
 

@@ -41,7 +41,9 @@ impl OuterRow {
 
     /// The values that a relation reads, or what is below it, as columns that would hold them.
     pub(crate) fn read_by(self, rel: &Arc<Rel>) -> BTreeMap<usize, Column> {
-        let (mut read, mut seen, mut waiting) = (BTreeMap::new(), HashSet::new(), vec![rel]);
+        let mut read = BTreeMap::new();
+        let mut seen = HashSet::new();
+        let mut waiting = vec![rel];
         while let Some(rel) = waiting.pop() {
             if !seen.insert(Arc::as_ptr(rel)) {
                 continue;

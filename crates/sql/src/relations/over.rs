@@ -142,7 +142,9 @@ fn windowed_by(rel: &Rel) -> Option<ValueOrigin> {
 pub(crate) fn narrowed(rel: Arc<Rel>) -> Result<Arc<Rel>> {
     let Kind::Calc { input, predicate: Some(predicate), exprs } = &rel.kind else { return Ok(rel) };
     let simple = simplify(predicate.clone(), &input.columns)?;
-    let (mut input, mut left, mut changed) = (Arc::clone(input), Vec::new(), false);
+    let mut input = Arc::clone(input);
+    let mut left = Vec::new();
+    let mut changed = false;
     for conjunct in conjuncts(&simple) {
         let bound = Bound::of(&conjunct).and_then(|bound| Some((bound.apply(&input, bound.column)?, bound)));
         match bound {
@@ -203,7 +205,8 @@ impl Bound {
                 Kind::StateTtl { input: self.apply(input, index)?, ttl_ms: *ttl_ms, at: *at }
             }
             Kind::Rank { input, ranking } if index == input.columns.len() => {
-                let (from, to) = (self.from.unsigned_abs(), self.to.max(1).unsigned_abs());
+                let from = self.from.unsigned_abs();
+                let to = self.to.max(1).unsigned_abs();
                 let from = ranking.from.max(if self.from > self.to { 1 } else { from });
                 let to =
                     if self.to == i64::MAX { ranking.to } else { Some(ranking.to.map_or(to, |known| known.min(to))) };

@@ -77,7 +77,8 @@ fn guarded(expr: Expr) -> datafusion::common::Result<Expr> {
         && first.is_volatile()
     {
         // It is computed once, and then the rest of each row.
-        let (decisive, unknown) = (lit(op == Operator::Or), lit(ScalarValue::Boolean(None)));
+        let decisive = lit(op == Operator::Or);
+        let unknown = lit(ScalarValue::Boolean(None));
         let whens = vec![(decisive.clone(), decisive), (lit(op == Operator::And), rest.clone())];
         let whens = whens.into_iter().map(|(when, then)| (Box::new(when), Box::new(then))).collect();
         let otherwise = Some(Box::new(binary(unknown, op, rest.clone())));

@@ -81,7 +81,8 @@ fn function(function: &str, args: &[Expr], name: &dyn Fn(usize) -> String) -> St
             format!("FROM_LOCAL({name}({}, {}), {})", of(unit), local(&of(time), &of(zone)), of(zone))
         }
         ("$instant_add", [unit, count, time, zone]) => {
-            let (time, zone) = (local(&of(time), &of(zone)), of(zone));
+            let time = local(&of(time), &of(zone));
+            let zone = of(zone);
             format!("FROM_LOCAL(TIMESTAMP_ADD({}, {}, {time}), {zone})", of(unit), of(count))
         }
         ("$instant_diff", [unit, from, to, zone]) => {

@@ -105,7 +105,8 @@ impl Rel {
     /// The rows that fulfil all conditions, which are asked right here.
     pub(crate) fn filter(self: Arc<Self>, conditions: impl IntoIterator<Item = Expr>) -> Arc<Rel> {
         let Some(predicate) = conjunction(conditions) else { return self };
-        let (columns, exprs) = (self.columns.clone(), (0..self.columns.len()).map(column).collect());
+        let columns = self.columns.clone();
+        let exprs = (0..self.columns.len()).map(column).collect();
         Arc::new(Rel { kind: Kind::Calc { input: self, predicate: Some(predicate), exprs }, columns })
     }
 

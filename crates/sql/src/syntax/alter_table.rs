@@ -96,7 +96,8 @@ fn position(table: &CreateTable, name: &Ident) -> Result<usize> {
 
 /// The definition of a table after a change; of one that was renamed, with its new name.
 pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
-    let (mut table, at) = (old.clone(), alter.table.span.start);
+    let mut table = old.clone();
+    let at = alter.table.span.start;
     table.if_not_exists = false;
     match &alter.change {
         Change::Rename(name) => table.name = name.clone(),
@@ -137,7 +138,8 @@ pub(crate) fn changed(old: &CreateTable, alter: &Alter) -> Result<CreateTable> {
 
 fn add(table: &mut CreateTable, items: &CreateTable, places: &[(String, ColumnPosition)], modify: bool) -> Result<()> {
     for column in &items.columns {
-        let (name, known) = (&column.name, position(table, &column.name).ok());
+        let name = &column.name;
+        let known = position(table, &column.name).ok();
         let mut index = match (known, modify) {
             (Some(_), false) => {
                 return Err(invalid(name.span.start, format!("column {} already exists", name.value))

@@ -228,7 +228,8 @@ fn cast(parser: &mut Parser, kind: CastKind) -> Parsed {
 
 /// All up to the closing parenthesis, as the name of a type: the binder takes it apart.
 fn nested_type(parser: &mut Parser) -> Parsed<ast::DataType> {
-    let (mut name, mut open) = (String::new(), 0);
+    let mut name = String::new();
+    let mut open = 0;
     loop {
         let token = &parser.peek_token_ref().token;
         match token {
@@ -333,7 +334,8 @@ fn is_difference(parser: &Parser) -> bool {
     if ["SELECT", "WITH"].iter().any(|word| is_word(parser.peek_nth_token_ref(1), word)) {
         return false;
     }
-    let (mut open, mut subtracts) = (0, false);
+    let mut open = 0;
+    let mut subtracts = false;
     for place in 0..DIFFERENCE_TOKENS_MAX {
         match &parser.peek_nth_token_ref(place).token {
             Token::LParen => open += 1,
@@ -392,7 +394,8 @@ fn between(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
 fn like_in_any_case(parser: &mut Parser, left: &Expr, negated: bool) -> Parsed {
     let pattern = parser.parse_subexpr(GenericDialect {}.prec_value(Precedence::Like))?;
     let lower = |expr: Expr| Box::new(call("lower", expr.span(), vec![expr]));
-    let (expr, pattern) = (lower(left.clone()), lower(pattern));
+    let expr = lower(left.clone());
+    let pattern = lower(pattern);
     let mut escape_char = parser.parse_escape_char()?;
     if let Some(Value::SingleQuotedString(escape)) = escape_char.as_mut().map(|escape| &mut escape.value) {
         *escape = escape.to_lowercase();

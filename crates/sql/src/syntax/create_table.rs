@@ -155,7 +155,8 @@ impl Reader<'_> {
     }
 
     fn column(&mut self, table: &mut CreateTable) -> Result<ColumnDefinition> {
-        let (name, from) = (self.identifier()?, self.here());
+        let name = self.identifier()?;
+        let from = self.here();
         let kind = if self.word("AS") {
             ColumnKind::Computed(Box::new(self.expr()?))
         } else {

@@ -25,7 +25,8 @@ pub(super) fn rewrite_tokens(tokens: Vec<TokenWithSpan>) -> Result<Vec<TokenWith
     }
     let mut settled: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len() + 8);
     // How deep the parentheses are, and how deep those of the clause.
-    let (mut depth, mut clause) = (0_usize, None);
+    let mut depth = 0_usize;
+    let mut clause = None;
     let mut interval = None;
     for (index, token) in tokens.iter().enumerate() {
         let is = |word: &str| is_word(token, word);
@@ -108,7 +109,8 @@ fn wrap_relation(settled: &mut Vec<TokenWithSpan>) {
         token.token == Token::LParen || ["SELECT", "WITH", "VALUES"].iter().any(|word| is_word(token, word))
     };
     if inside.is_some_and(is_query) {
-        let (open, close) = (settled[first].clone(), settled[last].clone());
+        let open = settled[first].clone();
+        let close = settled[last].clone();
         let name = TokenWithSpan { token: Token::make_word(ROWS, None), span: open.span };
         settled.insert(last, close);
         settled.insert(first, open);

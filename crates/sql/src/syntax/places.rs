@@ -113,7 +113,8 @@ impl Places {
     }
 
     pub(super) fn create_catalog(&mut self, catalog: &Ident, first: &str, if_not_exists: bool) -> Result<()> {
-        let (name, at) = (&catalog.value, catalog.span.start);
+        let name = &catalog.value;
+        let at = catalog.span.start;
         let is_own = |database: &String| apart(database).0 == name && !self.lent.contains(database);
         if self.databases.iter().any(is_own) {
             let taken = invalid(at, format!("catalog {name} already exists")).with_hint("Write IF NOT EXISTS.");
@@ -135,7 +136,8 @@ impl Places {
 
     /// Whether it was there.
     pub(super) fn remove_catalog(&mut self, catalog: &Ident, if_exists: bool) -> Result<bool> {
-        let (name, at) = (catalog.value.as_str(), catalog.span.start);
+        let name = catalog.value.as_str();
+        let at = catalog.span.start;
         if name == self.catalog() {
             return Err(invalid(at, format!("catalog {name} is in use")).with_hint("USE another one first."));
         }
@@ -196,7 +198,8 @@ impl Places {
 
     /// Whether it was there.
     pub(super) fn remove(&mut self, database: &Ident, if_exists: bool) -> Result<bool> {
-        let (name, at) = (&database.value, database.span.start);
+        let name = &database.value;
+        let at = database.span.start;
         if *name == self.current {
             return Err(invalid(at, format!("database {name} is in use")).with_hint("USE another one first."));
         }

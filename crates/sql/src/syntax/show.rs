@@ -68,7 +68,8 @@ impl Reader<'_> {
     }
 
     fn name_pattern(&mut self) -> Result<Option<NamePattern>> {
-        let (negated, in_any_case) = (self.word("NOT"), self.word("ILIKE"));
+        let negated = self.word("NOT");
+        let in_any_case = self.word("ILIKE");
         if !in_any_case && !self.word("LIKE") {
             return if negated { self.expected("LIKE") } else { Ok(None) };
         }

@@ -18,7 +18,8 @@ const PLACES: &str = "OPTIONS('key' = 'value') belongs after a table name and be
 
 /// The hints of a script, but for those behind SELECT, which sqlparser reads.
 pub(crate) fn behind_names(tokens: &[TokenWithSpan]) -> Result<Vec<TableHint>> {
-    let (mut hints, mut before) = (Vec::new(), None);
+    let mut hints = Vec::new();
+    let mut before = None;
     for token in tokens {
         let text = match &token.token {
             Token::Whitespace(Whitespace::MultiLineComment(text)) => text.strip_prefix('+'),

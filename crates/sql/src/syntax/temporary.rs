@@ -22,7 +22,8 @@ type Around = (Option<StatementKind>, Option<StatementKind>);
 
 /// The statements with what they imply.
 pub(crate) fn resolve(statements: Vec<Statement>) -> Vec<Statement> {
-    let (mut names, mut all) = (Names::default(), Vec::with_capacity(statements.len()));
+    let mut names = Names::default();
+    let mut all = Vec::with_capacity(statements.len());
     for statement in statements {
         let location = statement.location;
         let implied = |kind| Statement { location, kind, hints: Vec::new() };
@@ -89,7 +90,8 @@ impl Names {
 
 /// Exchanges what two maps have under a name.
 pub(crate) fn swap<T>(name: &str, visible: &mut BTreeMap<String, T>, hidden: &mut BTreeMap<String, T>) {
-    let (was_visible, was_hidden) = (visible.remove_entry(name), hidden.remove_entry(name));
+    let was_visible = visible.remove_entry(name);
+    let was_hidden = hidden.remove_entry(name);
     visible.extend(was_hidden);
     hidden.extend(was_visible);
 }

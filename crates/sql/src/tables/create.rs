@@ -157,7 +157,8 @@ fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> 
         }
     }
     for (place, name) in definition.partitioned_by.iter().enumerate() {
-        let (index, at) = (position(table, &name.value, name.span.start)?, name.span.start);
+        let index = position(table, &name.value, name.span.start)?;
+        let at = name.span.start;
         let column = &table.columns[index];
         if table.origins[index] != Origin::Physical {
             return Err(invalid(

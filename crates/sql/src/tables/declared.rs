@@ -41,7 +41,8 @@ fn ask(
         field: Field::new(&column.name, column.data_type.clone(), column.nullable),
         length: length(&column.name),
     });
-    let (columns, kind) = (columns.collect(), table.kind());
+    let columns = columns.collect();
+    let kind = table.kind();
     let primary_key = table.primary_key.iter().map(|index| table.columns[*index].name.clone()).collect();
     kind.check(&mut Declared { columns, primary_key, connector: &mut table.connector }).map_err(&place)?;
     table.unusable = kind.check_usable(&table.connector).err().map(place);

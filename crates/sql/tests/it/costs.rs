@@ -284,7 +284,8 @@ fn files_are_chosen_by_what_all_readers_ask_of_their_folders() {
     for other in ["", " WHERE d = 2 OR n = 2", " WHERE d < RAND()"] {
         assert_eq!(chosen("", "", &format!("{one} UNION ALL SELECT n FROM f{other}")), None, "{other}");
     }
-    let (timed, endless) = (", WATERMARK FOR ts AS ts", ", 'source.monitor-interval' = '1 s'");
+    let timed = ", WATERMARK FOR ts AS ts";
+    let endless = ", 'source.monitor-interval' = '1 s'";
     assert!(chosen(timed, "", one).is_some() && chosen("", endless, one).is_some());
     assert_eq!(chosen(timed, endless, one), None);
 }

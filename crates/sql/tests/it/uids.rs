@@ -185,7 +185,8 @@ fn a_change_of_state_changes_everything_behind_it() {
             INSERT INTO out SELECT MAX(k), MAX(n) FROM c GROUP BY window_start, window_end;"
         )
     };
-    let (ten, twenty) = (windows(&cascade(10)), windows(&cascade(20)));
+    let ten = windows(&cascade(10));
+    let twenty = windows(&cascade(20));
     assert_eq!((ten.len(), twenty.len()), (2, 2));
     assert!(ten.iter().all(|uid| !twenty.contains(uid)), "{ten:?} {twenty:?}");
 }

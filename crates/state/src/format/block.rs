@@ -117,7 +117,8 @@ impl BlockEncoder {
 
     /// Adds the elements that rows have, and where those of each end.
     fn parts(&mut self, offsets: &OffsetBuffer<i32>, parts: &dyn Array) -> Result<()> {
-        let (first, last) = (offsets[0], offsets[offsets.len() - 1]);
+        let first = offsets[0];
+        let last = offsets[offsets.len() - 1];
         self.fill(size_of_val(offsets.as_ref()), |room| {
             room.as_chunks_mut().0.iter_mut().zip(offsets.iter()).for_each(|(room, end)| {
                 *room = (end - first).to_le_bytes();

@@ -190,7 +190,8 @@ pub fn over_tables(spec: &OverSpec, input: &Schema, output: &Schema) -> Vec<(Str
 /// The tables that a join keeps: the rows of each input that is not empty, told by their keys and numbers.
 pub fn join_tables(spec: &JoinSpec, inputs: [&Schema; 2]) -> Vec<(String, Schema)> {
     let table = |(number, name): (usize, &str)| {
-        let (input, schema) = (&spec.inputs[number], inputs[number]);
+        let input = &spec.inputs[number];
+        let schema = inputs[number];
         let rows = RowFields::new(&input.keys, schema, true).with_meanings(&input.keys, &input.columns).schema();
         let partners = spec.kind.counts(number).then(partners_field);
         let deleted = (number == 1 && spec.versions_end()).then(deleted_field);

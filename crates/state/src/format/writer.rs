@@ -44,7 +44,9 @@ impl TableWriter {
         file.write_all(&header(&schema)).map_err(|error| write_error(&name, &error))?;
         file.take_part();
         let segment_column = segment_column(&schema);
-        let (table, blocks, places) = (table.to_owned(), Vec::new(), Vec::new());
+        let table = table.to_owned();
+        let blocks = Vec::new();
+        let places = Vec::new();
         let encoder = BlockEncoder::default();
         Ok(Self { file, encoder, schema, path, name, table, blocks, places, segment_column, segments: None })
     }
@@ -86,7 +88,8 @@ impl TableWriter {
         let (head, body) = self.encoder.finish(rows);
         let written = self.file.write_all(head).and_then(|()| self.file.write_all(body));
         written.map_err(|error| write_error(&self.name, &error))?;
-        let (head, body) = (head.len(), body.len());
+        let head = head.len();
+        let body = body.len();
         let (offset, bytes, crc32c) = self.file.take_part();
         self.blocks.push(StateBlock { offset, bytes, rows: rows as u64, hashes, crc32c });
         self.places.push(Block::new(offset as i64, head as i32, body as i64));
@@ -98,7 +101,8 @@ impl TableWriter {
         let footer = footer(&self.schema, &self.places);
         self.file.write_all(&footer).map_err(|error| write_error(&self.name, &error))?;
         self.file.take_part();
-        let (bytes, crc32c) = (self.file.written, self.file.file_crc);
+        let bytes = self.file.written;
+        let crc32c = self.file.file_crc;
         self.file.file.finish()?;
         let rows = self.blocks.iter().map(|block| block.rows).sum();
         let Self { path, table, blocks, segments, .. } = self;

@@ -155,7 +155,8 @@ impl LocalCopies {
     /// What `read` answers about the snapshot's own files.
     pub fn read<T>(&self, directory: &str, mut read: impl FnMut(&dyn SnapshotStore) -> Result<T>) -> Result<T> {
         let Some(place) = self.place(directory) else { return read(open_store(directory)?.as_ref()) };
-        let (job, bytes) = (place.job.clone(), Arc::new(Read::default()));
+        let job = place.job.clone();
+        let bytes = Arc::new(Read::default());
         let prefers = Role::Prefers { bytes: Arc::clone(&bytes) };
         let mut found = read(&Beside { store: open_store(directory)?, place: place.clone(), role: prefers });
         if found.is_err() && bytes.here.load(Ordering::Relaxed) > 0 {
@@ -237,7 +238,8 @@ impl LocalCopies {
     fn place(&self, directory: &str) -> Option<CopyLocation> {
         let root = self.root.as_ref()?;
         let path = Path::new(plain(directory));
-        let (job, snapshot) = (path.parent()?.file_name()?.to_str()?, path.file_name()?.to_str()?);
+        let job = path.parent()?.file_name()?.to_str()?;
+        let snapshot = path.file_name()?.to_str()?;
         Some(CopyLocation { job: job.to_owned(), directory: root.directory.join(job), snapshot: snapshot.to_owned() })
     }
 
@@ -249,7 +251,8 @@ impl LocalCopies {
             return None;
         }
         // Without the lock, for which heartbeats would wait: a disk may take its time.
-        let (from, parent) = (Path::new(from).join(file), to.parent()?);
+        let from = Path::new(from).join(file);
+        let parent = to.parent()?;
         fs::create_dir_all(parent).ok()?;
         let device = |path: &Path| fs::metadata(path).map(|found| found.dev());
         let how = match (device(&from), device(parent)) {

@@ -107,7 +107,8 @@ mod tests {
     }
 
     fn part(horizon: &Horizon) -> OperatorSnapshot {
-        let (watermark_ms, released) = (horizon.least_ms(), horizon.released());
+        let watermark_ms = horizon.least_ms();
+        let released = horizon.released();
         OperatorSnapshot { watermark_ms, released, ..OperatorSnapshot::default() }
     }
 

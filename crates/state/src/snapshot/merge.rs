@@ -237,7 +237,8 @@ impl TableReader {
     /// file has rows left.
     fn lowest(&self) -> Option<(u64, Option<u64>)> {
         let mut heads = self.cursors.iter().filter_map(Cursor::head);
-        let (mut lowest, mut second) = (heads.next()?, None);
+        let mut lowest = heads.next()?;
+        let mut second = None;
         for head in heads {
             if head < lowest {
                 (lowest, second) = (head, Some(lowest));
@@ -451,7 +452,8 @@ impl Cursor {
         }
         let batch = self.unexpired(batch)?;
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values().clone();
-        let (identity, identities) = (self.identity.clone(), OnceLock::new());
+        let identity = self.identity.clone();
+        let identities = OnceLock::new();
         self.loaded = Some(Loaded { batch, hashes, position: 0, identity, identities, slot: None });
         Ok(false)
     }
@@ -459,7 +461,8 @@ impl Cursor {
     /// The rows in the range, but for those of segments that have gone.
     fn unexpired(&self, batch: RecordBatch) -> Result<RecordBatch> {
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values();
-        let (first, last) = (hashes.first().copied().unwrap_or(0), hashes.last().copied().unwrap_or(0));
+        let first = hashes.first().copied().unwrap_or(0);
+        let last = hashes.last().copied().unwrap_or(0);
         let range = self.range;
         let inside = range.contains(first) && range.contains(last);
         if inside && self.live_from.is_none() {

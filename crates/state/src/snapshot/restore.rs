@@ -117,7 +117,8 @@ impl Table {
     fn take_until(&mut self, last: u64) -> Result<Option<Slice>> {
         self.peek()?;
         let Some(Slice { rows, held }) = self.rows.take() else { return Ok(None) };
-        let (some, all) = (hashes(&rows).partition_point(|hash| *hash <= last), rows.num_rows());
+        let some = hashes(&rows).partition_point(|hash| *hash <= last);
+        let all = rows.num_rows();
         self.rows = (some < all).then(|| Slice { rows: rows.slice(some, all - some), held: Arc::clone(&held) });
         Ok((some > 0).then(|| Slice { rows: rows.slice(0, some), held }))
     }
@@ -143,7 +144,8 @@ impl StateReader {
             let memory = Memory::clone(memory);
             tables.extend(reader.map(|reader| Table { name: name.to_owned(), reader, rows: None, memory }));
         }
-        let (horizon, held) = (Horizon::restored(subtasks, range), MemoryReservation::new(memory, 0));
+        let horizon = Horizon::restored(subtasks, range);
+        let held = MemoryReservation::new(memory, 0);
         Ok(Self { horizon, tables, stretch: None, held })
     }
 
@@ -176,7 +178,8 @@ impl StateReader {
             if let Some(Slice { rows, held }) = rows {
                 let completes =
                     Some(last).filter(|last| !self.tables[turn..].iter().any(|table| table.may_have(*last)));
-                let (horizon, table) = (self.horizon.clone(), self.tables[turn].name.clone());
+                let horizon = self.horizon.clone();
+                let table = self.tables[turn].name.clone();
                 return Ok(Some(RestoredRows { horizon, table, rows, completes, _held: Some(held) }));
             }
         }

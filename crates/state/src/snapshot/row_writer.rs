@@ -130,7 +130,8 @@ impl Rows<'_> {
     }
 
     fn write(&mut self, part: SortedBlock<'_>, rows: Range<usize>) -> Result<()> {
-        let (hashes, order) = (&part.hashes[rows.clone()], &part.order[rows]);
+        let hashes = &part.hashes[rows.clone()];
+        let order = &part.order[rows];
         let (Some(&first), Some(&last)) = (hashes.first(), hashes.last()) else { return Ok(()) };
         let encoder = self.writer.encoder();
         encoder.begin();

@@ -208,7 +208,8 @@ impl<'a> Writer<'a> {
             }
             all.insert(name.to_owned(), runs);
         }
-        let (first, Self { store, prefix, wanted, written, .. }) = (self.written.len(), self);
+        let first = self.written.len();
+        let Self { store, prefix, wanted, written, .. } = self;
         let has_rows = |name: &str| all.get(name).is_some_and(|runs| !runs.is_empty());
         spilled.write_changes(&has_rows, &mut Destination { store: *store, prefix, wanted: *wanted, written })?;
         for (name, runs) in &mut all {
@@ -330,7 +331,9 @@ fn unexpired(runs: Vec<Run>, live_from: Option<i64>) -> Vec<Run> {
 
 /// The first of the runs that are to be merged, all younger ones included, and the level of the result.
 fn due(runs: &[Run]) -> Option<(usize, u32)> {
-    let (mut found, mut level, mut carried) = (None, 0, 0);
+    let mut found = None;
+    let mut level = 0;
+    let mut carried = 0;
     loop {
         let first = runs.iter().position(|run| run.level <= level)?;
         let of_level = runs[first..].iter().filter(|run| run.level == level).count();
@@ -375,7 +378,8 @@ mod tests {
 
     #[test]
     fn the_number_of_runs_and_of_writes_is_bounded_as_promised() {
-        let (mut runs, mut rewrites) = (runs(&[(WHOLE, 1)]), 0);
+        let mut runs = runs(&[(WHOLE, 1)]);
+        let mut rewrites = 0;
         for checkpoints in 1..=5_000_usize {
             if let Some((first, level)) = due(&runs) {
                 rewrites += (first..runs.len()).map(|run| FAN_OUT.pow(runs[run].level)).sum::<usize>();

@@ -108,7 +108,9 @@ pub(crate) fn survey(list: List<'_>) -> Stretch {
 pub(crate) fn sort(list: List<'_>, (all, width): (Stretch, usize), takes: &mut dyn Takes) -> Result<()> {
     let stretch_bytes = takes.allowance().min(STRETCH_BYTES as u64) as usize;
     let stretch_rows = (stretch_bytes / (ROW_BYTES + width)).max(all.rows / STRETCHES_MAX);
-    let (rows, places, hashes) = (Vec::new(), Vec::new(), Vec::new());
+    let rows = Vec::new();
+    let places = Vec::new();
+    let hashes = Vec::new();
     Sorting { list, takes, stretch_rows, rows, places, hashes, sorter: Sorter::default() }
         .stretch(all, (all.rows / BUCKET_ROWS).max(1).ilog2().clamp(BUCKETS_BITS.0, BUCKETS_BITS.1))
 }
@@ -156,12 +158,14 @@ impl Sorting<'_> {
     fn alike(&mut self, stretch: Stretch) -> Result<()> {
         let block = BLOCK_ROWS.min(stretch.rows);
         self.takes.hold(self.bytes(block) + block * ROW_BYTES)?;
-        let (hashes, order) = (vec![stretch.first; block], (0..block as u32).collect::<Vec<_>>());
+        let hashes = vec![stretch.first; block];
+        let order = (0..block as u32).collect::<Vec<_>>();
         let mut rows: Vec<RowRef> = Vec::with_capacity(block);
         let mut failed = Ok(());
         let takes = &mut self.takes;
         let mut hand_out = |rows: &mut Vec<RowRef>| {
-            let (hashes, order) = (&hashes[..rows.len()], &order[..rows.len()]);
+            let hashes = &hashes[..rows.len()];
+            let order = &order[..rows.len()];
             let taken = takes.stretch(Placed { rows, places: order });
             rows.clear();
             taken.and_then(|()| takes.part(SortedBlock { from: 0, hashes, order }))
@@ -201,7 +205,9 @@ impl Sorting<'_> {
             next.push(start);
             start += part.rows;
         }
-        let (rows, places, hashes) = (&mut self.rows, &mut self.places, &mut self.hashes);
+        let rows = &mut self.rows;
+        let places = &mut self.places;
+        let hashes = &mut self.hashes;
         let mut kept = Vec::new();
         (self.list)(&mut |shown| {
             // Without a branch per row: a stretch has some of the rows only, and which ones nobody can predict.
@@ -304,7 +310,8 @@ impl Buckets {
             }
             _ => stretches.push((part, if whole { vec![part] } else { Vec::new() })),
         };
-        let (mut from, mut gathered) = (0, 0);
+        let mut from = 0;
+        let mut gathered = 0;
         for (bucket, &Stretch { rows, .. }) in self.list.iter().enumerate() {
             if gathered + rows > BLOCK_ROWS {
                 add(self.join(from, bucket, gathered), true);

@@ -143,7 +143,8 @@ pub fn open_store(location: &str) -> Result<Box<dyn SnapshotStore>> {
 /// # Errors
 /// `PERMISSION_DENIED` if a link leads out of them; as [`open_store`].
 pub fn check_roots(location: &str, roots: &[String]) -> Result<()> {
-    let (bounds, path) = (Bounds::new(roots.iter().map(PathBuf::from)), Path::new(location::path(location)?));
+    let bounds = Bounds::new(roots.iter().map(PathBuf::from));
+    let path = Path::new(location::path(location)?);
     bounds.check_snapshot(path)?;
     // A manifest may name files there too.
     path.parent().map_or(Ok(()), |parent| bounds.check_snapshot(&parent.join(SHARED_DIRECTORY)))

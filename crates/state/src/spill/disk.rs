@@ -95,7 +95,8 @@ impl SpillFile {
     }
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> Result<()> {
-        let (more, disk) = (bytes.len() as u64, &self.disk);
+        let more = bytes.len() as u64;
+        let disk = &self.disk;
         self.bytes += more;
         let used = disk.used.fetch_add(more, Ordering::Relaxed) + more;
         if used > disk.limit {

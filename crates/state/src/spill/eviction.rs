@@ -158,7 +158,9 @@ impl<'t> Eviction<'t> {
 
     /// Answers the bytes of all entries, and of those without rows.
     pub(super) fn write(mut self, range: KeyRange, mut marks: Marks<'_>, run: &mut RunWriter) -> Result<(u64, u64)> {
-        let (mut rows, mut bytes, mut empty) = (Vec::new(), 0, 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut empty = 0;
         for stretch in stretches(range, self.rows.div_ceil(STRETCH_ROWS).clamp(1, STRETCHES_MAX)) {
             self.parts.iter_mut().for_each(|part| part.list(stretch, None));
             loop {

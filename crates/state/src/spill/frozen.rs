@@ -91,16 +91,19 @@ impl FrozenSpill {
         let _held = MemoryReservation::new(&self.memory, 2 * self.tables.len() * batch_bytes(self.tables.len()));
         let is_new = |stamp: Stamp| base.is_none_or(|base| stamp > base);
         let runs: Vec<_> = self.runs.iter().filter(|run| is_new(run.newest)).cloned().collect();
-        let (store, prefix) = (to.store, to.prefix);
+        let store = to.store;
+        let prefix = to.prefix;
         let file = |kind: &str, table: &'_ Table, fields: Vec<Field>| {
-            let (path, table) = (format!("{prefix}{kind}-{}{EXTENSION}", table.name), table.name.clone());
+            let path = format!("{prefix}{kind}-{}{EXTENSION}", table.name);
+            let table = table.name.clone();
             File { store, path, table, fields, writer: None }
         };
         let fields = |table: &Table| table.schema.fields().iter().map(|field| Field::clone(field)).collect();
         let mut rows: Vec<File<'_>> = self.tables.iter().map(|table| file("", table, fields(table))).collect();
         let with_rows = self.tables.iter().filter(|table| base.is_some() && has_rows(&table.name));
         let mut gone: Vec<File<'_>> = with_rows.map(|table| file(".gone", table, vec![hash_field()])).collect();
-        let (mut decoder, mut replaced) = (Decoder::new(&self.tables), Vec::new());
+        let mut decoder = Decoder::new(&self.tables);
+        let mut replaced = Vec::new();
         let mut emit = |table: usize, batch: arrow::array::RecordBatch| rows[table].write(batch.columns());
         let mut bury = |replaced: &mut Vec<u64>| {
             let hashes: ArrayRef = Arc::new(UInt64Array::from(std::mem::take(replaced)));

@@ -28,7 +28,8 @@ pub(super) fn visit(
     for (age, scan) in scans.iter_mut().enumerate() {
         heads.extend(scan.peek()?.map(|hash| Reverse((hash, age))));
     }
-    let (mut replaced, mut seen) = (None, 0_u32);
+    let mut replaced = None;
+    let mut seen = 0_u32;
     while let Some(mut head) = heads.peek_mut() {
         if seen.is_multiple_of(ASKED_EVERY) {
             check_wanted(wanted)?;

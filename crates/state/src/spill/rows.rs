@@ -62,7 +62,8 @@ impl Table {
                     (Form::Word | Form::Float, false) => put_signed(into, values.words[place]),
                     (Form::Wide, false) => {
                         // Most decimals fit into the lower half, and then the other is zero.
-                        let (wide, low) = (values.wides[place], values.wides[place] as i64);
+                        let wide = values.wides[place];
+                        let low = values.wides[place] as i64;
                         put_signed(into, low);
                         put_signed(into, (wide.wrapping_sub(low.into()) >> i64::BITS) as i64);
                     }
@@ -157,7 +158,8 @@ impl<'t> Decoder<'t> {
 impl Growing<'_> {
     #[inline]
     fn add(&mut self, hash: u64, bytes: &mut Reader<'_>) -> Option<()> {
-        let (before, nulls) = (bytes.0.len(), bytes.take(self.columns.len().div_ceil(8))?);
+        let before = bytes.0.len();
+        let nulls = bytes.take(self.columns.len().div_ceil(8))?;
         for (place, column) in self.columns.iter_mut().enumerate() {
             let is_there = nulls[place / 8] >> (place % 8) & 1 == 0;
             column.nulls.append(is_there);

@@ -53,7 +53,8 @@ pub(super) struct Entry<'a> {
 impl<'a> Entry<'a> {
     #[inline]
     fn read(bytes: &mut Reader<'a>) -> Option<Self> {
-        let (hash, flags) = (bytes.word()?, bytes.number()?);
+        let hash = bytes.word()?;
+        let flags = bytes.number()?;
         let due_ms = if flags & 1 == 1 { Some(bytes.signed()?) } else { None };
         Some(Self { hash, stamp: Stamp(flags >> 2), replaces: flags & 2 == 2, due_ms, rows: bytes.counted()? })
     }
@@ -95,7 +96,8 @@ pub(super) struct Run {
 impl Run {
     /// Shows the entries of these hashes, which ascend, until `show` answers that it is enough. Answers the bytes that were read.
     pub(super) fn find(&self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<u64> {
-        let (mut scan, mut later) = (Scan::new(&self.file, 0..0), Vec::new());
+        let mut scan = Scan::new(&self.file, 0..0);
+        let mut later = Vec::new();
         let mut goes_on = true;
         for (span, hashes) in self.spans(hashes) {
             scan.seek(span.clone());
@@ -258,7 +260,8 @@ impl Blocks {
         }
         self.need(HEAD_BYTES)?;
         let head = Reader(&self.buffer[self.unseen.clone()]).word().ok_or_else(|| self.damaged())?;
-        let (length, checksum) = (head as u32 as usize, (head >> u32::BITS) as u32);
+        let length = head as u32 as usize;
+        let checksum = (head >> u32::BITS) as u32;
         self.need(HEAD_BYTES + length)?;
         let block = self.unseen.start + HEAD_BYTES..self.unseen.start + HEAD_BYTES + length;
         if length == 0 || crc32c(&self.buffer[block.clone()]) != checksum {

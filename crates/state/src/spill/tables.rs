@@ -191,7 +191,8 @@ impl SpilledTables {
         timers.sort_unstable_by_key(|timer| (timer.hash, timer.due_ms));
         timers.dedup_by_key(|timer| timer.hash);
         let mut run = RunWriter::new(&self.disk, self.range, Expected { keys, bytes: 0, memory: limits.index })?;
-        let (replaced, next_number) = (replaced.into_iter().peekable(), Some(&mut self.next_number));
+        let replaced = replaced.into_iter().peekable();
+        let next_number = Some(&mut self.next_number);
         let next_number = next_number.filter(|_| self.layout.appends);
         let (bytes, empty) =
             eviction.write(self.range, Marks { stamp: self.stamp, replaced, timers, next_number }, &mut run)?;
@@ -234,7 +235,8 @@ impl SpilledTables {
     /// - Else those that memory has no filters for. So a key costs one or two reads, however many there are.
     /// - Else those of a level that has [`FAN_OUT`]. So a key is written a logarithmic number of times, and looked for in as few runs.
     pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
-        let (now, lifetime_ms) = (self.stamp_of(now_ms), self.layout.lifetime_ms.unwrap_or(u64::MAX));
+        let now = self.stamp_of(now_ms);
+        let lifetime_ms = self.layout.lifetime_ms.unwrap_or(u64::MAX);
         let oldest = self.runs.iter().filter_map(|run| run.oldest).min();
         let is_stale = oldest.is_some_and(|oldest| oldest.0.saturating_add(lifetime_ms.saturating_mul(2)) < now.0);
         let (places, level) = if is_stale || self.garbage_bytes > self.live_bytes() {
@@ -253,7 +255,8 @@ impl SpilledTables {
         let told_until = self.base.or(self.last).map_or(self.stamp, |checkpointed| checkpointed.stamp);
         let purge = Purge { told_until, lives_from: Stamp(now.0.saturating_sub(lifetime_ms)) };
         let runs = &self.runs[places.clone()];
-        let (keys, bytes) = (runs.iter().map(|run| run.keys).sum(), runs.iter().map(|run| run.file.entries_end).sum());
+        let keys = runs.iter().map(|run| run.keys).sum();
+        let bytes = runs.iter().map(|run| run.file.entries_end).sum();
         Some(Merge {
             disk: Arc::clone(&self.disk),
             range: self.range,

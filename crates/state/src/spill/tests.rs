@@ -25,7 +25,8 @@ type Rows = BTreeMap<i64, Vec<String>>;
 
 fn keys(keys: impl IntoIterator<Item = i64>) -> ([Values; 1], Vec<u64>) {
     let keys: ArrayRef = Arc::new(Int64Array::from_iter_values(keys));
-    let (values, mut hashes) = ([Values::for_key(&keys).unwrap()], Vec::new());
+    let values = [Values::for_key(&keys).unwrap()];
+    let mut hashes = Vec::new();
     hash_values(&values, keys.len(), &mut hashes);
     (values, hashes)
 }
@@ -37,13 +38,16 @@ fn hash(key: i64) -> u64 {
 fn evicted(rows: &Rows, now_ms: i64) -> Evicted {
     let all = || rows.iter().flat_map(|(key, texts)| texts.iter().map(|text| (*key, text)));
     let texts: ArrayRef = Arc::new(StringArray::from(all().map(|(_, text)| text.as_str()).collect::<Vec<_>>()));
-    let ((values, hashes), texts) = (keys(all().map(|(key, _)| key)), [Values::new(&texts).unwrap()]);
-    let (mut keys, mut table) = (KeyTable::new(&[Form::Word], 0), RowTable::new(&[Form::Word], &[Form::Bytes]));
+    let (values, hashes) = keys(all().map(|(key, _)| key));
+    let texts = [Values::new(&texts).unwrap()];
+    let mut keys = KeyTable::new(&[Form::Word], 0);
+    let mut table = RowTable::new(&[Form::Word], &[Form::Bytes]);
     for (row, hash) in hashes.into_iter().enumerate() {
         table.insert(keys.find_or_insert(hash, &values, row).unwrap(), &texts, row).unwrap();
     }
     let input = Schema::new(vec![Field::new("k", DataType::Int64, false), Field::new("s", DataType::Utf8, false)]);
-    let (keys, fields) = (keys.freeze(Since::Start, &uncounted()), RowFields::new(&[0], &input, true));
+    let keys = keys.freeze(Since::Start, &uncounted());
+    let fields = RowFields::new(&[0], &input, true);
     let table = table.freeze(Since::Start, &uncounted()).into_table("rows", keys, &fields).unwrap();
     Evicted { tables: vec![table], timers: Vec::new(), now_ms }
 }
@@ -113,10 +117,14 @@ proptest! {
     #[test]
     fn keys_come_back_as_they_were_and_so_does_every_checkpoint(steps in steps(), appends: bool, index in prop_oneof![Just(0), Just(1 << 20)]) {
         let (mut tables, disk, directory) = tables(Layout { appends, ..Layout::default() }, u64::MAX);
-        let (store, limits) = (LocalDirectory::new(directory.path().join("chk")), Limits { index, ..LIMITS });
+        let store = LocalDirectory::new(directory.path().join("chk"));
+        let limits = Limits { index, ..LIMITS };
         // Many that stay as they are, so that checkpoints are worth building on.
-        let (mut all, mut in_memory) = (one_text_each(100..400, 40), one_text_each(100..400, 40));
-        let (mut merging, mut base, mut since) = (None, Runs::default(), Since::Start);
+        let mut all = one_text_each(100..400, 40);
+        let mut in_memory = one_text_each(100..400, 40);
+        let mut merging = None;
+        let mut base = Runs::default();
+        let mut since = Since::Start;
         for (number, step) in steps.into_iter().enumerate() {
             if let Step::Add(key, _) | Step::Clear(key) = step && !(appends && matches!(step, Step::Add(..))) {
                 if tables.is_missing(hash(key)) {
@@ -143,9 +151,11 @@ proptest! {
                     Some(merge) => tables.adopt(merge.run(&|| true).unwrap(), limits),
                 },
                 Step::Checkpoint(completes) => {
-                    let (frozen, prefix) = ([tables.freeze(since, &uncounted())], format!("../shared/{number}"));
+                    let frozen = [tables.freeze(since, &uncounted())];
+                    let prefix = format!("../shared/{number}");
                     let runs = write_spilled_increment(&frozen, &base, &store, &prefix, &|| true).unwrap().runs;
-                    let (part, mut found) = ([OperatorSnapshot { files: runs.files(), ..Default::default() }], Rows::new());
+                    let part = [OperatorSnapshot { files: runs.files(), ..Default::default() }];
+                    let mut found = Rows::new();
                     let reader = TableReader::open(&store, &part, "rows", KeyRange::FULL).unwrap();
                     reader.into_iter().flatten().for_each(|batch| add(&mut found, &batch.unwrap()));
                     prop_assert_eq!(sorted(found), sorted(all.clone()));
@@ -165,7 +175,8 @@ proptest! {
 #[test]
 fn a_checkpoint_writes_the_keys_that_have_changed() {
     let (mut tables, _, directory) = tables(Layout::default(), u64::MAX);
-    let (store, mut base) = (LocalDirectory::new(directory.path().join("chk")), Runs::default());
+    let store = LocalDirectory::new(directory.path().join("chk"));
+    let mut base = Runs::default();
     let mut checkpoint = |tables: &mut SpilledTables, since, prefix| {
         let frozen = [tables.freeze(since, &uncounted())];
         let increment = write_spilled_increment(&frozen, &base, &store, prefix, &|| true).unwrap();

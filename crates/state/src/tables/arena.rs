@@ -130,7 +130,8 @@ impl Arena {
         if place.len == 0 {
             return Ok(());
         }
-        let (chunk, len) = (place.chunk as usize, self.get(slot).len());
+        let chunk = place.chunk as usize;
+        let len = self.get(slot).len();
         *self.places.get_mut(slot) = ValueLocation::default();
         self.live -= len;
         self.dead += len;
@@ -276,7 +277,8 @@ mod tests {
 
     #[test]
     fn many_slots_are_not_looked_through_for_a_few_dead_bytes() {
-        let (mut arena, slots) = (Arena::default(), 3 * CHUNK_BYTES);
+        let mut arena = Arena::default();
+        let slots = 3 * CHUNK_BYTES;
         (0..slots).for_each(|_| arena.push(b"").unwrap());
         let value = [7; 100];
         let values = slots as u32..(slots + 3 * CHUNK_BYTES / 100) as u32;
@@ -298,7 +300,8 @@ mod tests {
 
     #[test]
     fn chunks_are_filled_however_often_snapshots_are_taken() {
-        let (mut arena, mut snapshots) = (Arena::default(), Vec::new());
+        let mut arena = Arena::default();
+        let mut snapshots = Vec::new();
         for i in 0..200u32 {
             arena.push(&[i as u8; 5000]).unwrap();
             snapshots.push(arena.freeze(&crate::tables::memory::uncounted()));

@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn sets_tell_what_is_in_them_and_what_is_not() {
-        let (mut some, mut others) = (Bits::default(), Bits::default());
+        let mut some = Bits::default();
+        let mut others = Bits::default();
         [0, 5, 64, 130].into_iter().for_each(|slot| some.set(slot));
         [5, 300].into_iter().for_each(|slot| others.set(slot));
         assert_eq!(some.without(&others).collect::<Vec<_>>(), [0, 64, 130]);

@@ -53,7 +53,9 @@ impl Expiry {
         // Rounded up, so that no row goes too early.
         let slice_ms = (ttl_ms - 1) / SLICES + 1;
         let slices = (ttl_ms - 1) / slice_ms + 1;
-        let (written, oldest, oldest_left) = (Pages::new(), None, None);
+        let written = Pages::new();
+        let oldest = None;
+        let oldest_left = None;
         Ok(Self { slice_ms, slices, origin: None, written, oldest, searched: 0, oldest_left, taken_at: None })
     }
 
@@ -124,7 +126,8 @@ impl Expiry {
             self.oldest_left = None;
         }
         let now = self.slice_of(now_ms);
-        let (start, end) = (self.searched, self.written.len().min(self.searched + LOOKED_AT));
+        let start = self.searched;
+        let end = self.written.len().min(self.searched + LOOKED_AT);
         let mut gone = Vec::new();
         for (slot, &written) in (start as u32..).zip(self.written.range(start, end)) {
             if gone.len() == rows_max {

@@ -33,7 +33,8 @@ pub(crate) fn is_nested(data_type: &DataType) -> bool {
 /// `UNSUPPORTED` if state cannot hold a part.
 pub(crate) fn encode(array: &ArrayRef) -> Result<LargeBinaryArray> {
     let column = Column::new(array)?;
-    let (mut bytes, mut offsets) = (Vec::new(), Vec::with_capacity(array.len() + 1));
+    let mut bytes = Vec::new();
+    let mut offsets = Vec::with_capacity(array.len() + 1);
     offsets.push(0);
     for row in 0..array.len() {
         if !column.is_null(row) {
@@ -304,11 +305,13 @@ impl<'a, 't> Growing<'a, 't> {
                 Arc::new(StructArray::try_new_with_length(fields.clone(), columns, nulls, rows).map_err(failed)?)
             }
             GrowingParts::Array(element, lengths, values) => {
-                let (offsets, values) = (offsets(&lengths)?, values.finish()?);
+                let offsets = offsets(&lengths)?;
+                let values = values.finish()?;
                 Arc::new(ListArray::try_new(Arc::clone(element), offsets, values, nulls).map_err(failed)?)
             }
             GrowingParts::Map(entry, lengths, entries) => {
-                let (offsets, entries) = (offsets(&lengths)?, entries.finish()?.as_struct().clone());
+                let offsets = offsets(&lengths)?;
+                let entries = entries.finish()?.as_struct().clone();
                 let sorted = matches!(self.data_type, DataType::Map(_, true));
                 Arc::new(MapArray::try_new(Arc::clone(entry), offsets, entries, nulls, sorted).map_err(failed)?)
             }

@@ -137,7 +137,8 @@ impl<T: Cell> Page<T> {
     pub(crate) fn share(&mut self, memory: &Memory) -> Arc<Lent<T>> {
         let own = &mut self.own;
         let loan = self.lent.get_or_insert_with(|| {
-            let (values, memory) = (mem::take(own), Arc::clone(memory));
+            let values = mem::take(own);
+            let memory = Arc::clone(memory);
             Loan(Arc::new(Lent { values, memory, left: AtomicBool::new(false) }))
         });
         Arc::clone(&loan.0)

@@ -87,7 +87,8 @@ mod tests {
     fn insert(table: &mut KeyTable, numbers: impl Iterator<Item = i64>) -> Vec<u32> {
         let array: ArrayRef = Arc::new(Int64Array::from_iter_values(numbers));
         let values = [Values::for_key(&array).unwrap()];
-        let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut slots = Vec::new();
         hash_values(&values, array.len(), &mut hashes);
         let rows: Vec<u32> = (0..array.len() as u32).collect();
         table.lookup_or_insert(&hashes, &values, &rows, &mut slots).unwrap();

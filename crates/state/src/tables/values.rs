@@ -197,7 +197,8 @@ impl Values {
         match &self.data {
             _ if self.is_null(row) => None,
             Data::Bytes(BytesArray::Utf8(array)) => {
-                let (end, start) = (array.value_offsets()[row + 1] as usize, array.value_offsets()[row] as usize);
+                let end = array.value_offsets()[row + 1] as usize;
+                let start = array.value_offsets()[row] as usize;
                 Some((array.value_data().get(start..).unwrap_or_default(), end - start))
             }
             _ => self.string_of_any(row),

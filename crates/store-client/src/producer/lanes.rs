@@ -133,7 +133,8 @@ impl Lanes {
             return None;
         }
         // Unfinished blocks take room as well; if they took all of it, nothing would ever be sent.
-        let (is_full, mut next) = (self.is_full(), None::<Instant>);
+        let is_full = self.is_full();
+        let mut next = None::<Instant>;
         for index in 0..self.lanes.len() {
             let Some(due) = self.lanes[index].since.map(|since| since + self.linger) else { continue };
             if due <= now || is_full {
@@ -159,7 +160,8 @@ impl Lanes {
         self.buffered_bytes += block.payload().len();
         self.finished += 1;
         self.lingered += usize::from(has_lingered);
-        let (lane, transaction) = (&mut self.lanes[partition.0 as usize], self.transaction);
+        let lane = &mut self.lanes[partition.0 as usize];
+        let transaction = self.transaction;
         lane.ready.push_back(Numbered { sequence: lane.next_sequence, transaction, block, has_lingered });
         lane.next_sequence += 1;
         self.ready.insert(partition);

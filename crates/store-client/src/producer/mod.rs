@@ -345,7 +345,8 @@ impl Driver {
     fn send_ready(&mut self, requests: &mpsc::Sender<pb::AppendRequest>) -> Result<()> {
         let mut is_lost = false;
         self.shared.lanes.lock().send_ready(|partition, &Numbered { sequence, transaction, ref block, .. }| {
-            let (producer, epoch) = (self.id.clone(), self.shared.options.epoch);
+            let producer = self.id.clone();
+            let epoch = self.shared.options.epoch;
             let stamp = ProducerStamp { producer, epoch, sequence, transaction };
             let request = append_request(self.number, &self.stream, partition, block, Some(&stamp));
             self.sent.push_back((self.number, partition));

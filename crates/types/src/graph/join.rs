@@ -170,7 +170,8 @@ impl JoinSpec {
         let widths = [columns.inputs.first(), columns.inputs.get(1)].map(|width| width.copied().unwrap_or(0));
         for (number, input) in self.inputs.iter().enumerate() {
             columns.reads(number, input.keys.iter().chain(&input.volatile).copied())?;
-            let (keys, wanted) = (input.keys.len(), self.nulls_equal.len());
+            let keys = input.keys.len();
+            let wanted = self.nulls_equal.len();
             if keys != wanted || input.columns.len() != widths[number] {
                 return Err(Error::invalid(format!(
                     "input {number} of a join has the wrong number of columns or keys ({keys} keys, expected \

@@ -235,7 +235,8 @@ impl JobGraph {
 
     /// The same of all operators.
     pub fn changelog_of_each(&self) -> BTreeMap<OperatorId, Changelog> {
-        let (inputs, mut all) = (self.inputs_of_each(), BTreeMap::new());
+        let inputs = self.inputs_of_each();
+        let mut all = BTreeMap::new();
         for Operator { id, .. } in &self.operators {
             let of = |from| all.get(&from).copied().unwrap_or(Changelog::INSERTS);
             let changelog = self.changelog_behind(*id, inputs.get(id).into_iter().flatten().copied(), of);

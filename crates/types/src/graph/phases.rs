@@ -55,7 +55,8 @@ impl WindowAggregateSpec {
         if self.emit_late_rows {
             return None;
         }
-        let (time_column, (size_ms, offset_ms)) = (self.time_column?, self.window.slices_ms()?);
+        let time_column = self.time_column?;
+        let (size_ms, offset_ms) = self.window.slices_ms()?;
         let mut columns = Columns::of_keys(&self.keys, input)?;
         let time = input.fields().get(time_column)?;
         let DataType::Timestamp(_, zone) = time.data_type() else { return None };

@@ -49,7 +49,8 @@ impl JobGraph {
     /// # Errors
     /// `INVALID_ARGUMENT` naming the operator or edge that breaks one.
     pub fn validate(&self) -> Result<()> {
-        let (all, mut seen) = (self.inputs_of_each(), BTreeSet::new());
+        let all = self.inputs_of_each();
+        let mut seen = BTreeSet::new();
         for operator in &self.operators {
             let inputs = all.get(&operator.id).map_or(&[][..], Vec::as_slice);
             let chained = inputs.iter().filter(|edge| edge.exchange == Exchange::Chained).count();
@@ -59,7 +60,8 @@ impl JobGraph {
             }
             let given: BTreeSet<usize> = inputs.iter().map(|edge| edge.input).collect();
             if !given.iter().copied().eq(0..operator.spec.inputs()) {
-                let (wanted, given) = (operator.spec.inputs(), given.len());
+                let wanted = operator.spec.inputs();
+                let given = given.len();
                 return Err(Error::invalid(format!("operator {} has {given} inputs, not {wanted}", operator.id)));
             }
             if let Some(edge) = inputs.iter().find(|edge| !seen.contains(&edge.from)) {

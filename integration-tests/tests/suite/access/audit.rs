@@ -25,7 +25,8 @@ fn file(site: &Site, server: &str) -> Vec<String> {
 fn deeds_and_refusals_are_in_the_log_and_in_the_files_and_outlive_a_restart() {
     let mut site = Site::start(&[]);
     let made = site.json(&site.admin, &["token", "create", "ada", "--role", "developer:shop"]);
-    let (ada, token) = (text(&made["token"]), text(&made["id"]));
+    let ada = text(&made["token"]);
+    let token = text(&made["id"]);
     let job = site.submit(&ada, IDLE, &["--name", "totals"]);
     let saved = text(&site.json(&ada, &["savepoint", "totals"])["id"]);
     site.ok(&ada, &["list"]);

@@ -37,7 +37,10 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
             std::mem::take(&mut message).encode_to_vec()
         }};
     }
-    let (job, snapshot, stream, group) = ("orders", "nightly", "shop/in", "readers");
+    let job = "orders";
+    let snapshot = "nightly";
+    let stream = "shop/in";
+    let group = "readers";
     let reader = store::ReaderActor { reader: "nobody".to_owned(), epoch: 9 };
     let by = store::Actor { kind: Some(store::actor::Kind::Reader(reader)) };
     match call.name {
@@ -207,7 +210,9 @@ async fn every_call_is_made_by_who_may_and_by_nobody_else() {
             Some("DataPlane") => Dial::new(Whom::TaskManagers, &exchange),
             _ => Dial::new(Whom::JobManagers, &site.cluster.jobmanagers()[0]),
         };
-        let (server, (takes, message), name) = (server.expect("an address"), case(call, &site), call.name);
+        let server = server.expect("an address");
+        let (takes, message) = case(call, &site);
+        let name = call.name;
         let said = async |credentials: &Credentials| answer(&server, credentials, call, &message).await;
         let code = |answer: &Result<String, Error>| answer.as_ref().err().map(|error| error.code);
         let is_refused = |answer| matches!(code(answer), Some(Code::Unauthenticated | Code::PermissionDenied));

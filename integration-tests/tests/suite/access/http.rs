@@ -13,7 +13,8 @@ fn ask(site: &Site, server: &str, request: &str, headers: &[&str]) -> (u16, Valu
     let host = format!("Host: {address}");
     let host = (!headers.iter().any(|header| header.starts_with("Host:"))).then_some(host.as_str());
     let headers: String = headers.iter().copied().chain(host).map(|header| format!("{header}\r\n")).collect();
-    let (mut stream, mut answer) = (TcpStream::connect(&address).expect("a server"), String::new());
+    let mut stream = TcpStream::connect(&address).expect("a server");
+    let mut answer = String::new();
     let request = format!("{request} HTTP/1.1\r\n{headers}Content-Length: 0\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_string(&mut answer)).expect("an answer");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
@@ -85,7 +86,8 @@ fn scripts_of_the_clusters_own_user_work_as_they_are_and_pages_in_their_browser_
         [status(SAVE, &[]), status(SAVE, &[form]), status("GET /jobs", &[]), status("GET /metrics", &[])],
         [200; 4]
     );
-    let (page, rebound) = ("Origin: https://other.example", "Host: other.example:6125");
+    let page = "Origin: https://other.example";
+    let rebound = "Host: other.example:6125";
     for (request, headers) in [
         (SAVE, &[form, page][..]),
         (SAVE, &[JSON, page]),

@@ -15,7 +15,8 @@ use super::{DENIED, Site, UNAUTHENTICATED, each, run, text, until};
 fn a_token_is_kept_as_a_hash_outlives_the_leader_and_ends_open_calls_when_it_is_revoked() {
     let mut site = Site::of(3, tempfile::tempdir().expect("a directory"), &[]);
     let made = site.json(&site.admin, &["token", "create", "ada", "--role", "developer:shop", "--note", "laptop"]);
-    let (ada, id) = (text(&made["token"]), text(&made["id"]));
+    let ada = text(&made["token"]);
+    let id = text(&made["id"]);
     site.ok(&ada, &["stream", "append", "shop/in", &site.cluster.write("in.jsonl", "{}\n"), "--create", "1"]);
 
     let members = site.json(&ada, &["cluster", "members", "list"]);
@@ -44,7 +45,8 @@ fn a_token_is_kept_as_a_hash_outlives_the_leader_and_ends_open_calls_when_it_is_
 #[test]
 fn a_login_is_kept_for_its_cluster_in_a_file_that_only_its_user_reads() {
     let site = Site::start(&[]);
-    let (ada, bob) = (site.token("ada", &["viewer:shop"]), site.token("bob", &["viewer:shop"]));
+    let ada = site.token("ada", &["viewer:shop"]);
+    let bob = site.token("bob", &["viewer:shop"]);
     let file = site.cluster.path("home/weir/tokens.json");
     assert_eq!(site.refused("", &["list"], UNAUTHENTICATED), "authentication required");
     assert_eq!(run(&mut site.command("", &["login"]), "weir_made_up\n").code, UNAUTHENTICATED);
@@ -95,7 +97,8 @@ const LATER: u64 = 4_000_000_000;
 
 #[test]
 fn tokens_of_an_issuer_count_at_jobmanager_and_store_while_its_keys_change() {
-    let (first, second) = (Signer::new("first").expect("a key"), Signer::new("second").expect("a key"));
+    let first = Signer::new("first").expect("a key");
+    let second = Signer::new("second").expect("a key");
     let issuer = Issuer::start(&first).expect("a port");
     let name = issuer.name();
     let groups = r#"access.oidc.groups=["staff=viewer:bank"]"#;
@@ -128,7 +131,8 @@ fn tokens_of_an_issuer_count_at_jobmanager_and_store_while_its_keys_change() {
 
 #[test]
 fn the_keys_of_an_issuer_may_come_from_a_file() {
-    let (signer, files) = (Signer::new("only").expect("a key"), tempfile::tempdir().expect("a directory"));
+    let signer = Signer::new("only").expect("a key");
+    let files = tempfile::tempdir().expect("a directory");
     std::fs::write(files.path().join("keys.json"), signer.keys().to_string()).expect("a file");
     let site = Site::of(
         1,

@@ -5,16 +5,20 @@ use super::{DENIED, IDLE, NOT_FOUND, Site, each, text};
 #[test]
 fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
     let site = Site::start(&[]);
-    let (ada, bob) = (site.token("ada", &["developer:shop"]), site.token("bob", &["developer:bank"]));
+    let ada = site.token("ada", &["developer:shop"]);
+    let bob = site.token("bob", &["developer:bank"]);
     // One name and one request id, for each their own.
     let [of_ada, of_bob] =
         [&ada, &bob].map(|token| site.submit(token, IDLE, &["--name", "totals", "--request-id", "once"]));
     assert_eq!(site.submit(&ada, IDLE, &["--name", "totals", "--request-id", "once"]), of_ada);
     let [own, saved] = [&bob, &ada].map(|token| site.json(token, &["savepoint", "totals", "--name", "nightly"]));
     assert_eq!([&own["job"], &own["owner"], &own["namespace"]], [&of_bob, "bob", "bank"]);
-    let (snapshot, directory, script) = (text(&saved["id"]), text(&saved["directory"]), site.script(IDLE));
+    let snapshot = text(&saved["id"]);
+    let directory = text(&saved["directory"]);
+    let script = site.script(IDLE);
 
-    let (no_job, no_snapshot) = ("f".repeat(32), "sp-ffffffff-1");
+    let no_job = "f".repeat(32);
+    let no_snapshot = "sp-ffffffff-1";
     for (command, there, not_there) in [
         (&["job", "show"][..], &*of_ada, &*no_job),
         (&["cancel"], &of_ada[..8], &no_job[..8]),
@@ -49,7 +53,8 @@ fn what_lies_in_another_namespace_is_answered_as_what_does_not_exist() {
 fn the_owner_is_who_has_logged_in_and_others_things_take_an_admin() {
     let site = Site::start(&[]);
     let [ada, bob] = ["ada", "bob"].map(|user| site.token(user, &["developer:shop"]));
-    let (viewer, script) = (site.token("vera", &["viewer:shop"]), site.script(IDLE));
+    let viewer = site.token("vera", &["viewer:shop"]);
+    let script = site.script(IDLE);
     assert_eq!(
         site.refused(&bob, &["run", "-d", &script, "--owner", "ada"], DENIED),
         "acting as ada requires an admin"
@@ -72,7 +77,8 @@ fn the_owner_is_who_has_logged_in_and_others_things_take_an_admin() {
         format!("snapshot {of_ada} was deleted")
     );
 
-    let (declare, query) = (["sql", "-e", "CREATE VIEW one AS SELECT 1 AS a"], ["sql", "-e", "SELECT * FROM one"]);
+    let declare = ["sql", "-e", "CREATE VIEW one AS SELECT 1 AS a"];
+    let query = ["sql", "-e", "SELECT * FROM one"];
     site.refused(&viewer, &declare, DENIED);
     site.ok(&ada, &declare);
     assert_eq!(site.ok(&viewer, &["sql", "-e", "SHOW VIEWS"]), "one\n");

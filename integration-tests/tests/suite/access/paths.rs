@@ -31,7 +31,8 @@ fn rows_in(directory: &str) -> String {
 #[test]
 fn paths_lie_below_the_roots_of_their_namespace_wherever_links_lead() {
     let site = with_files(&[r#"access.roots=["{files}/{namespace}"]"#]);
-    let (ada, path) = (site.token("ada", &["developer:shop"]), |name: &str| site.file(name));
+    let ada = site.token("ada", &["developer:shop"]);
+    let path = |name: &str| site.file(name);
     site.ok(&ada, &["run", &site.script(&copy(&path("shop/in"), &path("shop/out")))]);
     assert_eq!(rows_in(&path("shop/out")), "{\"a\":1}\n");
 
@@ -144,7 +145,8 @@ fn reading(table: &str) -> String {
 fn a_secret_that_is_written_into_a_script_is_shown_nowhere() {
     const SECRET: &str = "open-sesame";
     let site = Site::start(&["log.level=debug"]);
-    let (ada, table) = (site.token("ada", &["developer:shop"]), with_secret(&site, SECRET));
+    let ada = site.token("ada", &["developer:shop"]);
+    let table = with_secret(&site, SECRET);
     site.ok(&ada, &["stream", "create", "shop/in"]);
     let job = site.submit(&ada, &reading(&table), &[]);
     let saved = text(&site.json(&ada, &["savepoint", &job])["id"]);

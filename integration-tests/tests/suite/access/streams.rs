@@ -21,7 +21,8 @@ fn keyring(site: &Site) -> Value {
 fn a_job_reads_and_writes_its_streams_by_a_token_that_ends_with_it() {
     let site = Site::start(&[]);
     let [ada, bob] = ["ada", "bob"].map(|user| site.token(user, &["developer:test"]));
-    let (eve, rows) = (site.token("eve", &["developer:bank"]), readings(0, 2_000));
+    let eve = site.token("eve", &["developer:bank"]);
+    let rows = readings(0, 2_000);
     let input = site.cluster.write("in.jsonl", &lines(&rows));
     site.ok(&ada, &["stream", "append", "test/in", &input, "--create", PARTITIONS, "--key", "sensor"]);
     site.ok(&eve, &["stream", "create", "bank/in"]);
@@ -85,7 +86,8 @@ async fn without_a_jobmanager_the_store_lets_in_whom_it_was_told_of_and_a_job_to
     let mut told = keyring(&site);
     told["jobs"][String::from(tokens::hash(&token))] =
         json!({ "owner": "ada", "streams": { "job": "job", "reads": ["shop/in"], "writes": ["shop/out"] } });
-    let (address, node) = (site.cluster.address("store"), NodeName::JobManager(1));
+    let address = site.cluster.address("store");
+    let node = NodeName::JobManager(1);
     let leader = site.cluster.certificates().security(&node).open(&node.into()).expect("files").expect("a certificate");
     let store = |credentials| StoreClient::connect_as(&address, credentials).expect("an address");
     store(leader.credentials()).set_keyring(told.to_string()).await.expect("a keyring");

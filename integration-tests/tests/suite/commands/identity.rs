@@ -42,7 +42,8 @@ async fn a_flag_goes_before_the_configuration_file_and_lists_show_the_present_na
         assert_eq!((&savepoint["job"], &savepoint["owner"]), (&json!(job), &json!(owner)));
         assert_eq!(savepoint["namespace"], namespace);
     }
-    let (a, b) = (in_a["id"].as_str().expect("an id"), in_b["id"].as_str().expect("an id"));
+    let a = in_a["id"].as_str().expect("an id");
+    let b = in_b["id"].as_str().expect("an id");
     for (arguments, jobs, snapshots) in [
         (&["--config", &file][..], &[&*from_file][..], &[a][..]),
         (&["--config", &file, "--namespace", "team-b"], &[&from_flags], &[b]),

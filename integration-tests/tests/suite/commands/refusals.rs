@@ -107,7 +107,8 @@ async fn a_malformed_record_fails_the_job_naming_where_it_lies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_kind_is_named_for_what_it_is() {
     let cluster = Cluster::start(0, 1);
-    let (store, pages) = (cluster.address("store"), cluster.http_address("jobmanager"));
+    let store = cluster.address("store");
+    let pages = cluster.http_address("jobmanager");
     for (address, what) in [(store, "a stream store"), (pages, "an HTTP server (HTTP/1.1 200 OK)")] {
         let expected = format!("error[UNAVAILABLE]: the server at {address} is not a JobManager but {what}");
         let deadline = Instant::now() + DEADLINE;

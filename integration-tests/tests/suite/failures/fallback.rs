@@ -66,7 +66,8 @@ async fn a_flipped_bit_in_the_newest_checkpoint_sends_the_job_back_to_the_one_be
     let mut cluster = Cluster::start(2, 2);
     let rows = readings(0, 3 * STEP as u64);
     let (job, taken) = checkpoints(&cluster, &rows, 2).await;
-    let (first, second) = (&taken[0], &taken[1]);
+    let first = &taken[0];
+    let second = &taken[1];
     let file = damage::flip(&own_files(&cluster, second, Some(first))[0]);
     assert_eq!(cluster.weir_json(&["job", "show", &job])["fallback"], Value::Null);
     cluster.kill("tm-1");
@@ -143,7 +144,8 @@ async fn with_every_snapshot_damaged_the_job_fails_naming_all_of_them_instead_of
     let failure = cluster.weir_json(&["job", "show", &job])["job"]["failure"].clone();
     assert_eq!(failure["code"], "UNRESTORABLE", "{failure:#}");
     assert_eq!(failure["message"], format!("job {job} has no snapshot left to resume from"));
-    let (first, second) = (text(&taken[0], "id"), text(&taken[1], "id"));
+    let first = text(&taken[0], "id");
+    let second = text(&taken[1], "id");
     let detail = text(&failure, "detail");
     assert!(detail.starts_with(&format!("{second}: it is damaged: CORRUPT: ")), "{detail}");
     assert!(detail.contains(&format!("; {first}: it is damaged: NOT_FOUND: ")), "{detail}");
@@ -207,7 +209,8 @@ async fn a_truncation_that_was_forced_while_the_jobmanager_was_down_makes_a_snap
     let mut cluster = Cluster::start(1, 2);
     let rows = readings(0, 3 * STEP as u64);
     let (job, taken) = checkpoints(&cluster, &rows, 2).await;
-    let (first, second) = (text(&taken[0], "id"), text(&taken[1], "id"));
+    let first = text(&taken[0], "id");
+    let second = text(&taken[1], "id");
     let place = place_between(&taken[0], &taken[1]);
     let refused = cluster.weir(&["stream", "truncate", "test/in", "--before", &place]);
     assert_eq!(refused.code, 8, "{}", refused.stderr);

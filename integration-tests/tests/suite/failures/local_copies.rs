@@ -68,7 +68,8 @@ async fn survivors_read_their_state_from_their_own_disks_and_pass_damaged_copies
     has_read(&cluster, &job, ROWS).await;
     cluster.weir_json(&["checkpoint", &job]);
 
-    let (lost, survivor) = (home(&cluster, &job, 0), home(&cluster, &job, 1));
+    let lost = home(&cluster, &job, 0);
+    let survivor = home(&cluster, &job, 1);
     cluster.kill(&lost);
     assert_eq!(runs_after(&cluster, &job, 1).await, 2);
     assert_eq!(home(&cluster, &job, 1), survivor, "it is where its state is");

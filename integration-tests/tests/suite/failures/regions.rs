@@ -115,7 +115,8 @@ async fn subtasks_that_run_on_write_exactly_once_beside_those_that_were_started_
         let covered = count(&cluster);
         append(&cluster, "test/in", parts[attempt as usize]);
         has_read(&cluster, &job, covered.iter().sum::<u64>() + sources * ROWS).await;
-        let (before, other) = (count(&cluster), 1 - lost);
+        let before = count(&cluster);
+        let other = 1 - lost;
         cluster.kill(&subtasks(&cluster, &job)[lost].0);
         cluster.add_task_manager(&format!("tm-{}", attempt + 3), 1);
         assert_eq!(runs_after(&cluster, &job, attempt).await, attempt + 1);

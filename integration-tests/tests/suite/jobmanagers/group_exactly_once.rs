@@ -60,12 +60,14 @@ fn check(cluster: &Cluster, rows: &[Value]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn any_of_three_jobmanagers_killed_in_a_loop_loses_doubles_and_leaks_nothing() {
     let mut cluster = Cluster::start_group_with(3, 2, 4, &["snapshots.writers_timeout_ms=500"]);
-    let (mut random, mut api) = (Random::new(SEED), Api::new(&cluster.jobmanagers()));
+    let mut random = Random::new(SEED);
+    let mut api = Api::new(&cluster.jobmanagers());
     let mut rows = readings(0, ROWS);
     append(&cluster, "test/in", &rows);
     let job = submit(&cluster, &exact_script("200 ms"), &["-p", "2"]);
     has_read(&cluster, &job, ROWS).await;
-    let (mut bounded, mut savepoints) = (Vec::new(), Vec::new());
+    let mut bounded = Vec::new();
+    let mut savepoints = Vec::new();
     for round in 1..=ROUNDS {
         // The leader every other time, in the middle of something.
         let victim = if round % 2 == 1 { leader(&cluster) } else { format!("jobmanager-{}", 1 + random.below(3)) };

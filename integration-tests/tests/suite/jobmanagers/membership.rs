@@ -106,7 +106,8 @@ async fn a_leader_that_is_asked_to_end_leaves_commands_under_way_to_another_and_
     cluster.freeze("tm-1");
     let client = |cluster: &Cluster, number| Client::new(cluster, &format!("client-{number}"), number, Instant::now());
     let mut taking = client(&cluster, 0);
-    let (asked_for, request) = (job.clone(), "the-savepoint");
+    let asked_for = job.clone();
+    let request = "the-savepoint";
     let savepoint = tokio::spawn(async move { taking.savepoint(&asked_for, request).await });
     job_until(&cluster, &job, "a savepoint in flight", |detail| {
         detail.recent_snapshots.iter().any(|snapshot| snapshot.savepoint && snapshot.state == "IN_PROGRESS")
@@ -114,7 +115,8 @@ async fn a_leader_that_is_asked_to_end_leaves_commands_under_way_to_another_and_
     .await;
     let submitting: Vec<_> = (1..=6_u64)
         .map(|number| {
-            let (mut client, name) = (client(&cluster, number), format!("job-{number}"));
+            let mut client = client(&cluster, number);
+            let name = format!("job-{number}");
             let script = totals_script("1 h").replace("test/out", &format!("test/{name}"));
             tokio::spawn(async move { (client.submit(&name, &script, &name).await, client, name, script) })
         })

@@ -289,7 +289,8 @@ async fn a_stopped_job_goes_on_with_another_parallelism_and_repeats_its_output_o
     steps.job = submit(&steps.cluster, &exact_script("1 h"), &["-p", "1", "-s", &from(&savepoint)]);
     steps.append_more();
     has_read(&steps.cluster, &steps.job, ROWS).await;
-    let (job, rows) = (steps.job.clone(), steps.rows.clone());
+    let job = steps.job.clone();
+    let rows = steps.rows.clone();
     drain(&steps.cluster, &job).await;
     assert_eq!(each_once(&read(&steps.cluster, "test/out")), expected(&rows));
     assert!(stopped_at < expected(&rows).len());

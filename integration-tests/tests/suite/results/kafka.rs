@@ -203,7 +203,8 @@ async fn the_published_tables_of_nexmark_are_written_and_read_unmodified() {
     covering(&cluster, &reader, EVENTS).await;
     drain(&cluster, &reader).await;
     let by_id = |kind| of(kind).map(|row| (row["id"].as_u64(), row)).collect::<BTreeMap<_, _>>();
-    let (auctions, people) = (by_id("auction"), by_id("person"));
+    let auctions = by_id("auction");
+    let people = by_id("person");
     let joined = of("bid").filter_map(|bid| {
         let auction = auctions.get(&bid["auction"].as_u64())?;
         let seller = people.get(&auction["seller"].as_u64())?;
@@ -242,7 +243,9 @@ async fn a_table_begins_and_ends_where_its_modes_say_and_an_offset_that_is_gone_
     };
     let at_time = |side: &str, id| format!("'timestamp', 'scan.{side}.timestamp-millis' = '{}'", time(id));
     let at = |side: &str, id| format!("'specific-offsets', 'scan.{side}.specific-offsets' = 'partition:0,offset:{id}'");
-    let (earliest, latest, group) = ("'earliest-offset'", "'latest-offset'", "'group-offsets'");
+    let earliest = "'earliest-offset'";
+    let latest = "'latest-offset'";
+    let group = "'group-offsets'";
     for (start, end, ids) in [
         (earliest, latest, "012345"),
         (latest, latest, ""),

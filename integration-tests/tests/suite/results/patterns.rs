@@ -33,7 +33,9 @@ fn expected(rows: &[Value]) -> Filled {
     let mut filled = Vec::new();
     for (sensor, mut readings) in sensors {
         readings.sort_unstable();
-        let (mut start, mut n, mut total) = (0, 0, 0);
+        let mut start = 0;
+        let mut n = 0;
+        let mut total = 0;
         for (at, reading) in readings {
             start = if n == 0 { at } else { start };
             (n, total) = (n + 1, total + reading);
@@ -49,7 +51,8 @@ fn expected(rows: &[Value]) -> Filled {
 fn found(rows: &[Value]) -> Filled {
     let number = |value: &Value| value.as_i64().expect("a number");
     let row = |row: &Value| {
-        let (sensor, start) = (row["sensor"].as_str().expect("a sensor"), row["start"].as_str().expect("a time"));
+        let sensor = row["sensor"].as_str().expect("a sensor");
+        let start = row["start"].as_str().expect("a time");
         (sensor.to_owned(), millis(start), number(&row["n"]), number(&row["total"]))
     };
     let mut found: Filled = rows.iter().map(row).collect();

@@ -62,7 +62,8 @@ async fn expressions_as_deep_as_any_that_is_planned_are_computed() {
     ];
     for deep in kinds {
         // The deepest that is not refused.
-        let (mut taken, mut refused) = (1, 512);
+        let mut taken = 1;
+        let mut refused = 512;
         while refused - taken > 1 {
             let depth = (taken + refused) / 2;
             let ran = cluster.weir(&["explain", &cluster.write("deep.sql", &script(&deep(depth)))]);

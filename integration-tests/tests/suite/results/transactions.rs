@@ -78,7 +78,8 @@ async fn transactions_outlive_a_kill_of_the_store_and_are_listed_and_aborted_by_
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_transaction_outlives_an_outage_that_is_longer_than_its_lease() {
     // A lease that outlives the moments for which a busy machine stands still, and an outage that outlives the lease.
-    let (lease, outage) = (Duration::from_secs(10), Duration::from_secs(12));
+    let lease = Duration::from_secs(10);
+    let outage = Duration::from_secs(12);
     let mut cluster = Cluster::start(0, 1);
     let client = StoreClient::connect(&cluster.address("store")).expect("an address");
     let stream: StreamName = "test/tx".parse().expect("a name");

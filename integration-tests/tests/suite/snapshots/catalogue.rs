@@ -63,7 +63,9 @@ async fn snapshots_are_listed_filtered_sorted_and_annotated() {
     let first = cluster.weir_json(&first);
     let second = cluster.weir_json(&["savepoint", &job, "--owner", "bob"]);
     let third = cluster.weir_json(&["checkpoint", &job]);
-    let (a, b, c) = (text(&first, "id"), text(&second, "id"), text(&third, "id"));
+    let a = text(&first, "id");
+    let b = text(&second, "id");
+    let c = text(&third, "id");
     assert_eq!((&first["labels"], &first["pinned"]), (&json!({"env": "test", "team": "a"}), &json!(true)));
     assert_eq!(first["exclusive_bytes"], first["bytes"]);
 
@@ -139,7 +141,8 @@ async fn deletion_names_who_needs_a_snapshot_and_what_was_deleted_is_remembered(
     let (cluster, job) = running().await;
     let first = cluster.weir_json(&["savepoint", &job, "--name", "first", "--pin"]);
     let second = cluster.weir_json(&["savepoint", &job]);
-    let (a, b) = (text(&first, "id"), text(&second, "id"));
+    let a = text(&first, "id");
+    let b = text(&second, "id");
     let needed = cluster.weir(&["snapshots", "delete", b, "--force"]);
     assert_eq!(refusal(&needed), (8, &*format!("error[FAILED_PRECONDITION]: snapshot {b} is still needed")));
     assert!(needed.stderr.contains(&format!("detail: job {job} would restart from it")), "{}", needed.stderr);
@@ -197,7 +200,8 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_deletion_ends_it() {
     for step in ["delete.mark", "delete.manifest", "delete.files", "delete.pins", "delete.entry"] {
         let doomed = cluster.weir_json(&["savepoint", &job]);
         let kept = cluster.weir_json(&["savepoint", &job]);
-        let (id, directory) = (text(&doomed, "id"), text(&doomed, "directory"));
+        let id = text(&doomed, "id");
+        let directory = text(&doomed, "directory");
         let reached = cluster.path(step);
         cluster.terminate("jobmanager");
         cluster.restart_with("jobmanager", &[("WEIR_FAIL_POINT", format!("{step}={reached}"))]);
@@ -230,7 +234,8 @@ async fn a_jobmanager_killed_between_any_two_steps_of_a_deletion_ends_it() {
 async fn garbage_is_named_with_its_reason_and_only_what_is_this_clusters_goes() {
     let (cluster, job) = running().await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);
-    let (id, directory) = (text(&savepoint, "id"), Path::new(text(&savepoint, "directory")));
+    let id = text(&savepoint, "id");
+    let directory = Path::new(text(&savepoint, "directory"));
     let root = directory.parent().expect("the savepoints' root");
     let short = &job[..8];
     let orphan = root.join(format!("savepoint-{short}-99"));

@@ -106,7 +106,8 @@ async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
     let rows = readings(0, 4_000);
     let savepoint = stopped(&cluster, &rows[..2_000]).await;
     append(&cluster, "test/in", &rows[2_000..]);
-    let (id, bytes) = (text(&savepoint, "id"), savepoint["bytes"].as_u64().expect("bytes"));
+    let id = text(&savepoint, "id");
+    let bytes = savepoint["bytes"].as_u64().expect("bytes");
     assert_eq!(charged(&cluster, "owner:ann"), (1, bytes));
     let file = cluster.write("job.sql", &totals_script("1 h"));
     let plan = cluster.weir(&["run", "-s", id, "--plan", "--claim-mode", "claim", "--owner", "bob", &file]);
@@ -158,12 +159,14 @@ async fn a_claimed_snapshot_is_its_jobs_and_goes_with_the_first_checkpoint() {
 async fn a_claim_that_a_quota_leaves_no_room_for_is_refused_and_moves_nothing() {
     let cluster = Cluster::start(1, 1);
     let savepoint = stopped(&cluster, &readings(0, 1_000)).await;
-    let (id, before) = (text(&savepoint, "id"), charged(&cluster, "owner:ann"));
+    let id = text(&savepoint, "id");
+    let before = charged(&cluster, "owner:ann");
     assert_eq!(cluster.weir(&["quota", "set", "owner:bob", "--savepoints", "0"]).code, 0);
     let file = cluster.write("job.sql", &totals_script("1 h"));
     let claim = ["-s", id, "--claim-mode", "claim", "--owner", "bob"];
     let run = |how: &str| cluster.weir(&["run", how].iter().chain(&claim).copied().chain([&*file]).collect::<Vec<_>>());
-    let (planned, refused) = (run("--plan"), run("-d"));
+    let planned = run("--plan");
+    let refused = run("-d");
     let expected = "error[QUOTA_EXCEEDED]: owner:bob has reached its limit of savepoints
   detail: limit 0, used 0, requested 1
   hint: Delete snapshots at that quota level, or restore with --claim-mode no-claim, which transfers no quota usage.

@@ -77,7 +77,8 @@ async fn a_savepoint_of_another_cluster_is_imported_restored_and_deleted() {
     assert_eq!(ran.code, 0, "{}", ran.stderr);
     let listed = here.weir_json(&["snapshots", "list"]);
     let imported = &listed[0];
-    let (id, directory) = (text(imported, "id"), text(imported, "directory"));
+    let id = text(imported, "id");
+    let directory = text(imported, "directory");
     let (first, second) = ran.stdout.split_once('\n').expect("two lines");
     let far_id = text(&savepoint, "id");
     assert!(first.starts_with(&format!("savepoint {id} imported, ")), "{first}");
@@ -191,7 +192,8 @@ async fn what_is_no_whole_savepoint_is_refused_and_leaves_nothing() {
     assert_eq!(import(&dots), import(&flipped), "a path means the directory that it leads to");
     assert_eq!(refusal(&cluster, &["snapshots", "import", directory, "--owner", "../x"]).0, 2);
     assert_eq!(refusal(&cluster, &["snapshots", "import", directory, "--name", "a b"]).0, 2);
-    let (id, cluster_id) = (text(&savepoint, "id"), serde_json::from_str::<Value>(&manifest).expect("JSON"));
+    let id = text(&savepoint, "id");
+    let cluster_id = serde_json::from_str::<Value>(&manifest).expect("JSON");
     let cluster_id = text(&cluster_id["content"]["manifest"], "cluster").to_owned();
     let line = format!("error[ALREADY_EXISTS]: savepoint {id} of cluster {cluster_id} is already in the catalogue");
     assert_eq!(import(directory), (7, line));

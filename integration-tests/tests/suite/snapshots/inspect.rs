@@ -64,7 +64,8 @@ fn uids(cluster: &Cluster, directory: &str) -> (String, String) {
 async fn a_savepoint_is_looked_into_without_any_cluster() {
     let mut cluster = Cluster::start(1, 1);
     let (_job, savepoint) = three_readings(&cluster).await;
-    let (id, directory) = (text(&savepoint["id"]), text(&savepoint["directory"]));
+    let id = text(&savepoint["id"]);
+    let directory = text(&savepoint["directory"]);
     let by_id = ok(cluster.weir(&["snapshots", "query", id, "SELECT SUM(total) AS s FROM groups", "--csv"]));
     assert_eq!(by_id, "s\n8\n");
     for process in ["tm-1", "jobmanager", "store"] {

@@ -99,8 +99,8 @@ fn tar(arguments: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_release_has_saved_goes_on_with_the_joins_of_the_script() {
-    let (script, kept) =
-        (SCRIPT.replace("FILTERED", "p"), Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/joins"));
+    let script = SCRIPT.replace("FILTERED", "p");
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/joins");
     if let Ok(version) = std::env::var("WEIR_RELEASE") {
         let cluster = cluster();
         let savepoint = first_half(&cluster, &script).await;

@@ -44,10 +44,8 @@ async fn a_refusal_is_told_alike_by_list_show_explain_and_the_logs_of_every_node
     set(&cluster, &["namespace:default", "--savepoints", "0"]);
     let error = refused(&cluster, &["savepoint", &job]);
     let refusal = "namespace:default has reached its limit of savepoints";
-    let (detail, hint) = (
-        "limit 0, used 0, requested 1",
-        "No savepoint of namespace:default can be deleted now; raise the limit with `weir quota set`.",
-    );
+    let detail = "limit 0, used 0, requested 1";
+    let hint = "No savepoint of namespace:default can be deleted now; raise the limit with `weir quota set`.";
     assert_eq!(error, format!("error[QUOTA_EXCEEDED]: {refusal}\n  detail: {detail}\n  hint: {hint}\n"));
 
     let id = format!("sp-{}-1", &job[..8]);

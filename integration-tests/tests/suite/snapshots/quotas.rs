@@ -62,7 +62,8 @@ async fn post(address: &str) -> (u16, Value) {
     tokio::io::AsyncReadExt::read_to_string(&mut stream, &mut answer).await.expect("an answer");
     let status = answer.split_whitespace().nth(1).and_then(|status| status.parse().ok()).expect("a status");
     let body = answer.split_once("\r\n\r\n").map(|(_, body)| body).unwrap_or_default();
-    let (start, end) = (body.find('{').unwrap_or(0), body.rfind('}').map_or(0, |end| end + 1));
+    let start = body.find('{').unwrap_or(0);
+    let end = body.rfind('}').map_or(0, |end| end + 1);
     (status, serde_json::from_str(&body[start..end]).expect("JSON"))
 }
 
@@ -230,7 +231,8 @@ async fn client(cluster: &Cluster) -> ClientClient<tonic::transport::Channel> {
 /// `WEIR_INTERRUPTIONS` says how many, `WEIR_SEED` which.
 #[tokio::test(flavor = "multi_thread")]
 async fn snapshots_broken_off_at_random_leave_usage_equal_to_storage() {
-    let (count, seed) = (number("WEIR_INTERRUPTIONS", 40), number("WEIR_SEED", 1));
+    let count = number("WEIR_INTERRUPTIONS", 40);
+    let seed = number("WEIR_SEED", 1);
     println!("seed {seed}");
     let mut random = Random(seed);
     let mut cluster = cluster(2, 1);

@@ -166,8 +166,8 @@ async fn state_that_maps_to_nothing_is_refused_unless_allowed() {
     let rows = readings(0, 6_000);
     let savepoint = stopped(&cluster, &rows[..3_000], "1").await;
     append(&cluster, "test/in", &rows[3_000..]);
-    let (id, longer) =
-        (text(&savepoint, "id"), totals_script("1 h").replace("INTERVAL '1' SECOND)", "INTERVAL '2' SECOND)"));
+    let id = text(&savepoint, "id");
+    let longer = totals_script("1 h").replace("INTERVAL '1' SECOND)", "INTERVAL '2' SECOND)");
     let (shown, planned) = plan_json(&cluster, id, &longer, &[]);
     let file = cluster.write("job.sql", &longer);
     let refused = cluster.weir(&["run", "-d", "-s", id, &file]);

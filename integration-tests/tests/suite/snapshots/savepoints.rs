@@ -104,7 +104,8 @@ async fn a_disposed_savepoint_is_gone_from_the_list_and_from_disk() {
     let job = submit(&cluster, &totals_script("1 h"), &[]);
     has_read(&cluster, &job, 1_000).await;
     let savepoint = cluster.weir_json(&["savepoint", &job]);
-    let (id, directory) = (savepoint["id"].as_str().expect("an id"), savepoint["directory"].as_str().expect("a path"));
+    let id = savepoint["id"].as_str().expect("an id");
+    let directory = savepoint["directory"].as_str().expect("a path");
     assert!(Path::new(directory).is_dir());
     let needed = cluster.weir(&["savepoint", "-d", id]);
     assert_eq!(needed.code, 8, "the job would restart from its newest snapshot: {}", needed.stderr);

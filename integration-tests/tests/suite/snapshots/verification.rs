@@ -33,7 +33,8 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
     let mut cluster = Cluster::start(1, 2);
     let (job, savepoint, checkpoint) = savepoint_and_checkpoint(&cluster).await;
     for snapshot in [&savepoint, &checkpoint] {
-        let (id, directory) = (text(snapshot, "id"), text(snapshot, "directory"));
+        let id = text(snapshot, "id");
+        let directory = text(snapshot, "directory");
         assert_eq!(cluster.weir_json(&["snapshots", "show", id])["verified"], Value::Null);
         let there = cluster.weir(&["snapshots", "verify", id]);
         let here = cluster.weir(&["snapshots", "verify", directory]);
@@ -71,7 +72,8 @@ async fn an_id_is_verified_like_its_directory_and_the_outcome_outlives_the_jobma
 async fn damage_is_entered_shown_everywhere_and_refuses_a_restore() {
     let cluster = Cluster::start(1, 2);
     let (job, savepoint, checkpoint) = savepoint_and_checkpoint(&cluster).await;
-    let (id, directory) = (text(&savepoint, "id"), text(&savepoint, "directory"));
+    let id = text(&savepoint, "id");
+    let directory = text(&savepoint, "directory");
     let whole = cluster.path("whole");
     copy(directory, &whole);
     let file = damage::flip(&own_files(&cluster, &savepoint, None)[0]);

@@ -22,7 +22,8 @@ async fn left_over(cluster: &Cluster, store: &StoreClient) -> Vec<String> {
     let snapshots = cluster.weir_json(&["snapshots", "list"]);
     let mut kept = BTreeSet::new();
     for snapshot in snapshots.as_array().expect("a list") {
-        let (id, state) = (snapshot["id"].as_str().expect("an id"), snapshot["state"].as_str().expect("a state"));
+        let id = snapshot["id"].as_str().expect("an id");
+        let state = snapshot["state"].as_str().expect("a state");
         match (state, id.starts_with("sp-")) {
             ("COMPLETED", true) => drop(kept.insert(id.to_owned())),
             ("FAILED", _) => {

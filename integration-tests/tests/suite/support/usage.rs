@@ -53,7 +53,9 @@ pub(crate) fn used(cluster: &Cluster) -> (u64, u64) {
 pub(crate) async fn stable_usage(cluster: &Cluster) -> u64 {
     let settled = async {
         loop {
-            let (before, (bytes, in_flight), after) = (on_storage(cluster), used(cluster), on_storage(cluster));
+            let before = on_storage(cluster);
+            let (bytes, in_flight) = used(cluster);
+            let after = on_storage(cluster);
             if in_flight == 0 && bytes == before && before == after {
                 return bytes;
             }

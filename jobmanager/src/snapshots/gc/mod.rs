@@ -98,7 +98,8 @@ impl Collector {
     pub(crate) async fn asked(&self, request: pb::CollectGarbageRequest) -> Result<pb::CollectGarbageReply> {
         let older_than = request.older_than_ms.map_or(OLDER_THAN, Duration::from_millis);
         let (garbage, known) = self.look().await?;
-        let (mut reply, mut failed) = (pb::CollectGarbageReply::default(), Vec::new());
+        let mut reply = pb::CollectGarbageReply::default();
+        let mut failed = Vec::new();
         for garbage in garbage {
             let mut view = pb::Garbage {
                 kind: garbage.kind().to_owned(),
@@ -224,7 +225,8 @@ impl Collector {
             Garbage::Checkpoint(_, path) => return self.sweep(path.clone(), true).await,
             Garbage::Savepoint(_, path) => return self.sweep(path.clone(), false).await,
             Garbage::Shared(of_the_job, name) => {
-                let (of_the_job, stray) = (of_the_job.clone(), name.clone());
+                let of_the_job = of_the_job.clone();
+                let stray = name.clone();
                 storage::blocking(move || storage::delete_shared_files(&of_the_job, |name| name == stray)).await?;
             }
             Garbage::Empty(of_the_job) => {

@@ -69,7 +69,8 @@ impl TryFrom<pb::PatternVariable> for PatternVariable {
 
     fn try_from(variable: pb::PatternVariable) -> Result<Self> {
         let pb::PatternVariable { name, rows_min, rows_max, greedy, column, condition } = variable;
-        let (column, condition) = (column.map(|column| column as usize), condition.map(TryInto::try_into).transpose()?);
+        let column = column.map(|column| column as usize);
+        let condition = condition.map(TryInto::try_into).transpose()?;
         Ok(Self { name, rows_min, rows_max, greedy, column, condition })
     }
 }

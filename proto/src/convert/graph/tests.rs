@@ -159,7 +159,9 @@ fn every_aggregate_function_survives_the_wire() {
 fn an_updating_aggregate_survives_the_wire() {
     let call = AggregateSpec { function: AggregateFunction::Max, argument: Some(1), distinct: false, filter: Some(2) };
     for (retracting, update_before) in [(false, true), (true, false)] {
-        let (keys, aggregates, window_end) = (vec![2, 0], vec![call.clone()], retracting.then_some(1));
+        let keys = vec![2, 0];
+        let aggregates = vec![call.clone()];
+        let window_end = retracting.then_some(1);
         let combined = update_before;
         let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined };
         assert_eq!(GroupAggregateSpec::try_from(pb::GroupAggregate::from(&spec)).unwrap(), spec);
@@ -254,7 +256,8 @@ fn joins_survive_the_wire() {
         columns: vec!["a".to_owned(), "b".to_owned()],
     };
     let interval = TimeBounds::Interval { times: [1, 0], lower_ms: -5, upper_ms: 7 };
-    let (window, version) = (TimeBounds::Window { ends: [0, 1] }, TimeBounds::Version { times: [1, 1] });
+    let window = TimeBounds::Window { ends: [0, 1] };
+    let version = TimeBounds::Version { times: [1, 1] };
     let until = TimeBounds::Until { times: [0, 1], waits_ms: [Some(-3), None] };
     let bounds = [None, Some(interval), Some(window), Some(version), Some(until)];
     for (kind, bounds) in JoinKind::ALL.into_iter().zip(bounds.into_iter().cycle()) {
@@ -286,7 +289,8 @@ fn operators_that_find_rows_for_each_row_survive_the_wire() {
     };
     assert_eq!(LookupJoinSpec::try_from(pb::LookupJoin::from(&lookup)).unwrap(), lookup);
     for condition in [None, Some(expr("x > 1"))] {
-        let (input_columns, element_columns) = (vec![2, 0], vec![1]);
+        let input_columns = vec![2, 0];
+        let element_columns = vec![1];
         let unnest = UnnestSpec { column: 3, outer: true, input_columns, element_columns, condition };
         assert_eq!(UnnestSpec::from(pb::Unnest::from(&unnest)), unnest);
     }

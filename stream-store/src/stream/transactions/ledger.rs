@@ -128,7 +128,8 @@ impl Ledger {
         }
         let number = self.next;
         self.next = number.next();
-        let (state, mark) = (TransactionState::Open, None);
+        let state = TransactionState::Open;
+        let mark = None;
         self.known.push(Transaction { number, spec, state, mark, began_at_ms: now.0, deadline, preparing: 0 });
         Ok((number, Step::Changed))
     }
@@ -353,8 +354,10 @@ mod tests {
     use super::*;
 
     fn spec(number: u64) -> TransactionSpec {
-        let (id, producer) = (format!("feed-{number}.1.0"), format!("feed-{number}"));
-        let (id, producer) = (TransactionId::new(id).unwrap(), ProducerId::new(producer).unwrap());
+        let id = format!("feed-{number}.1.0");
+        let producer = format!("feed-{number}");
+        let id = TransactionId::new(id).unwrap();
+        let producer = ProducerId::new(producer).unwrap();
         TransactionSpec { id, producer, epoch: Epoch(1), lease_ms: LEASE_MS_MIN }
     }
 

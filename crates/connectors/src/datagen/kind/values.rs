@@ -307,7 +307,8 @@ impl<'a> Columns<'a> {
                 }
             }
         };
-        let (start, end) = (end("start")?, end("end")?);
+        let start = end("start")?;
+        let end = end("end")?;
         if start > end {
             let what = format!("the sequence '{path}' ends with {end}, before its start {start}");
             return refused(Some(key(path, "end")), Error::invalid(what));
@@ -325,9 +326,11 @@ impl<'a> Columns<'a> {
         parse: impl Fn(&str) -> Option<T>,
     ) -> Read<(T, T)> {
         let end = |setting| self.setting(path, setting, takes, |text| parse(text).filter(|end| range.contains(end)));
-        let (min, max) = (end("min")?, end("max")?);
+        let min = end("min")?;
+        let max = end("max")?;
         let setting = if max.is_some() { "max" } else { "min" };
-        let (min, max) = (min.unwrap_or(least), max.unwrap_or(*range.end()));
+        let min = min.unwrap_or(least);
+        let max = max.unwrap_or(*range.end());
         if min > max {
             let least = if setting == "max" && !self.options.contains_key(&key(path, "min")) {
                 format!("; give '{}' too", key(path, "min"))

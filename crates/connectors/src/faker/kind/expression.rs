@@ -106,7 +106,8 @@ impl Call {
         let open = || invalid(format!("'#{{{text}' does not end with a '}}'"));
         let end = text.find(['}', ' ', '\'']).ok_or_else(open)?;
         let name = text[..end].chars().filter(|c| *c != '_').flat_map(char::to_lowercase).collect();
-        let (mut arguments, mut rest) = (Vec::new(), text[end..].trim_start());
+        let mut arguments = Vec::new();
+        let mut rest = text[end..].trim_start();
         while let Some(quoted) = rest.strip_prefix('\'') {
             let (argument, behind) = quoted.split_once('\'').ok_or_else(open)?;
             arguments.push(argument.to_owned());
@@ -245,7 +246,8 @@ fn pattern_of(pattern: &str) -> Result<Vec<PatternElement>> {
 /// Up to the end of the group, or of the pattern.
 fn alternatives(rest: &mut Chars<'_>, depth: usize) -> Result<Vec<PatternElement>> {
     let Some(below) = depth.checked_sub(1) else { return Err(invalid("the pattern's groups are nested too deeply")) };
-    let (mut done, mut parts) = (Vec::new(), Vec::new());
+    let mut done = Vec::new();
+    let mut parts = Vec::new();
     loop {
         let mut ahead = rest.clone();
         match ahead.next() {

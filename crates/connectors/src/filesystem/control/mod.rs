@@ -47,12 +47,14 @@ pub(crate) struct Files;
 #[async_trait]
 impl Control for Files {
     async fn splits(&self, _store: &StoreClient, source: &NewSource<'_>) -> Result<DiscoveredSplits> {
-        let (connector, table) = (source.spec.connector.clone(), source.spec.table.clone());
+        let connector = source.spec.connector.clone();
+        let table = source.spec.table.clone();
         blocking(move || list(&connector, &table)).await.map(Into::into)
     }
 
     async fn rows(&self, _store: &StoreClient, table: &ConnectorSpec) -> Option<u64> {
-        let (root, bounds) = (PathBuf::from(path(table).ok()?), Bounds::of(table));
+        let root = PathBuf::from(path(table).ok()?);
+        let bounds = Bounds::of(table);
         let bytes = looks::look(root.clone(), LOOK_WITHIN, move || Ok(listing::bytes(&bounds, &root, SPLITS_MAX).ok()));
         let rows = bytes.await.ok()??.div_ceil(ROW_BYTES);
         Some(rows).filter(|rows| monitor_interval(table).is_none() || *rows >= TELLING_ROWS)
@@ -64,13 +66,15 @@ impl Control for Files {
 
     async fn look_again(&self, _store: &StoreClient, source: &Reads<'_>) -> Result<Vec<SplitPosition>> {
         let root = PathBuf::from(path(source.table)?);
-        let (connector, table) = (source.table.clone(), source.source.table.clone());
+        let connector = source.table.clone();
+        let table = source.source.table.clone();
         let found = looks::look(root, LOOK_WITHIN, move || list(&connector, &table)).await?;
         Ok(of_new_files(found, &source.source.splits))
     }
 
     async fn mark(&self, job: &JobRecord, sink: &CommittedSink) -> Result<()> {
-        let ((path, family), attempt) = (directory(job, sink)?, job.attempt);
+        let (path, family) = directory(job, sink)?;
+        let attempt = job.attempt;
         let bounds = Bounds::of(&sink.table);
         blocking(move || {
             bounds.check(&marker::path(&path, &family, attempt))?;

@@ -207,7 +207,10 @@ mod tests {
             "part-j-u-0-0-0.json",
             "x",
         ];
-        let (one, two, beyond, open) = (part(2, 0, 0), part(2, 7, 1), part(2, 0, 2), part(2, 1, 3));
+        let one = part(2, 0, 0);
+        let two = part(2, 7, 1);
+        let beyond = part(2, 0, 2);
+        let open = part(2, 1, 3);
         let zombie = part(1, 0, 9);
         for name in foreign.iter().map(|name| (*name).to_owned()).chain([
             one.prepared(BarrierId(4)),
@@ -236,7 +239,8 @@ mod tests {
         let write = |name: String| fs::write(directory.path().join(name), "").unwrap();
         // Subtask 1 runs on since attempt 1, subtask 0 was started anew by attempt 2.
         let writers = Writers { attempt: Attempt(2), taken_over: [((CHAIN, SubtaskIndex(1)), Attempt(1))].into() };
-        let (waits, open) = (part(1, 1, 0), part(1, 1, 1));
+        let waits = part(1, 1, 0);
+        let open = part(1, 1, 1);
         write(waits.prepared(BarrierId(5)));
         write(open.in_progress());
         write(part(1, 0, 0).prepared(BarrierId(5)));

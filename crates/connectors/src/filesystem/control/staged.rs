@@ -93,7 +93,8 @@ pub(crate) fn resolve_output(
     }
     let mut directories = Vec::new();
     below(&root, &mut directories)?;
-    let (mut settled, mut due) = (Settled::default(), Vec::new());
+    let mut settled = Settled::default();
+    let mut due = Vec::new();
     for directory in &directories {
         let target = table.join(directory.strip_prefix(&root).unwrap_or(directory));
         let here = resolve_directory(directory, &target, family, chain, settlement, weir_durable::sync_directory)?;
@@ -204,8 +205,10 @@ impl Clock {
     fn parse(family: &str, name: &str) -> Option<Self> {
         let rest = name.strip_prefix(CLOCK)?.strip_prefix(family)?.strip_prefix('-')?;
         let mut parts = rest.split('-');
-        let (attempt, subtask) = (Attempt(parts.next()?.parse().ok()?), SubtaskIndex(parts.next()?.parse().ok()?));
-        let (at, shown) = (parts.next()?.parse().ok()?, parts.next()?);
+        let attempt = Attempt(parts.next()?.parse().ok()?);
+        let subtask = SubtaskIndex(parts.next()?.parse().ok()?);
+        let at = parts.next()?.parse().ok()?;
+        let shown = parts.next()?;
         let shown_ms = if shown == NO_TIME { None } else { Some(shown.parse().ok()?) };
         parts.next().is_none().then_some(Self { attempt, subtask, at: BarrierId(at), shown_ms })
     }

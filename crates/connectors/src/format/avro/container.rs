@@ -404,7 +404,8 @@ mod tests {
     /// A file of records of some bytes each, and where its blocks begin.
     fn file(codec: Codec) -> (Vec<u8>, Vec<u64>) {
         let container = Container::new(r#""bytes""#.to_owned(), codec);
-        let (mut out, mut starts) = (container.header(), Vec::new());
+        let mut out = container.header();
+        let mut starts = Vec::new();
         for block in 0..5_u8 {
             starts.push(out.len() as u64);
             let record = vec![block; 1000];
@@ -419,7 +420,8 @@ mod tests {
     fn read(file: &[u8], from: u64) -> Result<Vec<(u64, Vec<u8>)>> {
         let mut blocks = Blocks::open(Cursor::new(file))?;
         blocks.go_to(from)?;
-        let (mut found, mut out) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut out = Vec::new();
         while let Some(block) = blocks.next(&mut out)? {
             found.push((block.at, std::mem::take(&mut out)));
         }

@@ -102,7 +102,8 @@ impl Writer<'_> {
     }
 
     fn branch(&self, branches: &[Id], value: &str, out: &mut Vec<u8>, depth: usize) -> Result<(), DecodeError> {
-        let (start, is_null) = (out.len(), value == "null");
+        let start = out.len();
+        let is_null = value == "null";
         let named: Members<'_> = if self.names_branches && !is_null {
             serde_json::from_str(value).unwrap_or_default()
         } else {

@@ -174,7 +174,9 @@ impl RegisteredEncoder {
         let changes = Arc::new(crate::changes::envelope_schema(schema));
         let encoder = AvroEncoder::of(&text, if has_changes { &changes } else { schema })?;
         let (subject, adds) = subject(spec)?;
-        let (registry, io, schema) = (Registry::new(spec, name(spec))?, io.clone(), text.into());
+        let registry = Registry::new(spec, name(spec))?;
+        let io = io.clone();
+        let schema = text.into();
         Ok(Self { encoder, registry, io, subject, adds, schema, is_registered: false, asking: None })
     }
 }
@@ -186,8 +188,10 @@ impl Encode for RegisteredEncoder {
             return Ok(());
         }
         let asking = self.asking.get_or_insert_with(|| {
-            let (registry, subject, schema, adds) =
-                (self.registry.clone(), self.subject.clone(), Arc::clone(&self.schema), self.adds);
+            let registry = self.registry.clone();
+            let subject = self.subject.clone();
+            let schema = Arc::clone(&self.schema);
+            let adds = self.adds;
             Task::new(&self.io, async move { registry.register(&subject, &schema, adds).await })
         });
         let id = asking.done().await;

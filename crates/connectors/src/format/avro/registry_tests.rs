@@ -235,7 +235,8 @@ async fn a_registry_that_refuses_fails_the_job() {
 async fn changes_are_written_and_read_with_the_schema_that_was_registered() {
     let (url, asked) = registry(&[], &[("POST /subjects/shop%2Fr-value/versions", r#"{"id":5}"#)]).await;
     let format = "debezium-avro-confluent";
-    let (address, subject) = (format!("{format}.url"), format!("{format}.subject"));
+    let address = format!("{format}.url");
+    let subject = format!("{format}.subject");
     let spec = options(&[("format", format), (address.as_str(), url.as_str()), (subject.as_str(), "shop/r-value")]);
     let mut encoder = encoder(&spec, &columns(), &Handle::current()).unwrap();
     encoder.ready().await.unwrap();
@@ -261,7 +262,8 @@ async fn changes_are_written_and_read_with_the_schema_that_was_registered() {
 #[tokio::test]
 async fn a_real_registry_keeps_the_schemas_of_a_table_that_grows() {
     let Some(registry) = weir_testkit::registry::Registry::shared() else { return };
-    let (format, url) = ("avro-confluent", registry.url());
+    let format = "avro-confluent";
+    let url = registry.url();
     let given = [("format", format), ("avro-confluent.url", url.as_str()), ("avro-confluent.subject", "grows-value")];
     let more = Field::new("more", DataType::Float64, true);
     let grown = Arc::new(Columns::new([columns().fields().to_vec(), vec![Arc::new(more)]].concat()));

@@ -104,7 +104,8 @@ impl Schema {
         let Some((last, others)) = texts.split_last() else { return Err(DecodeError::of("there is no schema")) };
         let mut others: Vec<&String> = others.iter().collect();
         while !others.is_empty() {
-            let (count, mut flaw) = (others.len(), None);
+            let count = others.len();
+            let mut flaw = None;
             others.retain(|text| {
                 let known = parser.names.clone();
                 let Err(failed) = parser.text(text) else { return false };

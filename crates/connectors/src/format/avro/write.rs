@@ -233,7 +233,8 @@ impl Put {
             Self::List(put) => {
                 let lists = array.as_list::<i32>();
                 let offsets = lists.value_offsets();
-                let (start, end) = (offsets[row] as usize, offsets[row + 1] as usize);
+                let start = offsets[row] as usize;
+                let end = offsets[row + 1] as usize;
                 push_count(end - start, out);
                 (start..end).try_for_each(|place| put.write(lists.values().as_ref(), place, out))?;
                 out.push(0);
@@ -241,7 +242,8 @@ impl Put {
             Self::Map(put) => {
                 let maps = array.as_map();
                 let offsets = maps.value_offsets();
-                let (start, end) = (offsets[row] as usize, offsets[row + 1] as usize);
+                let start = offsets[row] as usize;
+                let end = offsets[row + 1] as usize;
                 push_count(end - start, out);
                 for place in start..end {
                     push_bytes(text(maps.keys().as_ref(), place).as_bytes(), out);

@@ -202,7 +202,9 @@ fn is_convertible(found: &DataType, wanted: &DataType) -> bool {
 
 /// Counts of one unit as those of another, without what is finer.
 fn rescaled(counts: &ArrayRef, from: TimeUnit, to: TimeUnit) -> Result<impl Array + use<>, DecodeError> {
-    let (counts, from, to) = (counts.as_primitive::<Int64Type>(), per_second(from), per_second(to));
+    let counts = counts.as_primitive::<Int64Type>();
+    let from = per_second(from);
+    let to = per_second(to);
     if from >= to {
         return Ok(counts.unary::<_, Int64Type>(|count| count.div_euclid(from / to)));
     }

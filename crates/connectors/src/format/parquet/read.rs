@@ -69,7 +69,8 @@ impl Reader {
             let columns = ProjectionMask::roots(builder.parquet_schema(), places);
             let groups = builder.metadata().row_groups();
             let rows = |group: &RowGroupMetaData| group.num_rows().unsigned_abs();
-            let (mut first, mut within) = (0, skip);
+            let mut first = 0;
+            let mut within = skip;
             while let Some(group) = groups.get(first).filter(|group| rows(group) <= within) {
                 (first, within) = (first + 1, within - rows(group));
             }
@@ -109,7 +110,8 @@ impl Reader {
             read => Ok(read),
         })?;
         let Some(read) = read else { return Ok(None) };
-        let (first, count) = (self.position + 1, read.num_rows());
+        let first = self.position + 1;
+        let count = read.num_rows();
         self.position += count as u64;
         self.fitted(read).map(Some).map_err(|flaw| {
             Error::new(Code::MalformedRecord, format!("rows {first} to {} do not fit the table", self.position))

@@ -21,7 +21,8 @@ fn written(batches: &[RecordBatch], compression: &str) -> Vec<u8> {
     let options = [("parquet.compression".to_owned(), compression.to_owned())].into();
     let spec = ConnectorSpec { kind: weir_connector_kinds::filesystem::KIND, options };
     let mut files = Files::new(&spec, &batches[0].schema()).unwrap();
-    let (mut writer, mut bytes) = (files.begin().unwrap(), Vec::new());
+    let mut writer = files.begin().unwrap();
+    let mut bytes = Vec::new();
     for rows in batches {
         let mut records = Records::default();
         files.encode(rows, &mut records).unwrap();
@@ -37,7 +38,8 @@ fn read(bytes: &[u8], columns: &[Field], skip: u64) -> Result<String> {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(bytes).unwrap();
     let schema = Arc::new(Schema::new(columns.to_vec()));
-    let (mut reader, mut text) = (Reader::open(file, Arc::clone(&schema), skip, 2)?, Records::default());
+    let mut reader = Reader::open(file, Arc::clone(&schema), skip, 2)?;
+    let mut text = Records::default();
     while let Some(rows) = reader.next()? {
         assert!(rows.num_rows() <= 2);
         JsonEncoder::new(&schema)?.encode(&rows, &mut text)?;

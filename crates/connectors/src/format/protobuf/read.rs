@@ -189,7 +189,8 @@ fn oneof_bit(field: &FieldDescriptor) -> u64 {
 
 impl Field {
     fn new(field: &FieldDescriptor, place: usize, column: &Column, defaults: bool) -> Result<Self, DecodeError> {
-        let (is_list, is_map) = (field.is_list(), field.is_map());
+        let is_list = field.is_list();
+        let is_map = field.is_map();
         let of = match &column.values {
             Values::Lists(elements, _) if is_list => Of::new(&field.kind(), elements, defaults)?,
             Values::Maps(entries, _) if is_map => {
@@ -454,7 +455,9 @@ impl Of {
                 Ok(())
             }
             (Self::Timestamp, Values::Integers(_, Count::Instants(unit))) => {
-                let (mut seconds, mut nanos, mut input) = (0, 0, Input(message));
+                let mut seconds = 0;
+                let mut nanos = 0;
+                let mut input = Input(message);
                 while !input.0.is_empty() {
                     match input.tag()? {
                         (1, VARINT) => seconds = input.varint()? as i64,

@@ -247,7 +247,8 @@ fn java_class(message: &MessageDescriptor, outer: Option<&str>) -> String {
 /// The class around those of a file, which is named by the file.
 fn outer_class(file: &FileDescriptor) -> String {
     let stem = Path::new(file.name()).file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    let (mut name, mut begins) = (String::new(), true);
+    let mut name = String::new();
+    let mut begins = true;
     for next in stem.chars() {
         if next.is_ascii_alphanumeric() {
             name.push(if begins { next.to_ascii_uppercase() } else { next });

@@ -67,7 +67,8 @@ pub(super) fn shown(rows: &RecordBatch) -> String {
 /// The messages that `testdata/formats/make.py` has written.
 fn messages() -> Vec<Vec<u8>> {
     let file = std::fs::read(testdata("orders.delimited")).unwrap();
-    let (mut input, mut messages) = (wire::Input(&file), Vec::new());
+    let mut input = wire::Input(&file);
+    let mut messages = Vec::new();
     while !input.0.is_empty() {
         messages.push(input.bytes().unwrap().to_vec());
     }
@@ -83,7 +84,8 @@ pub(super) fn read(messages: &[Vec<u8>], schema: SchemaRef, given: &[(&str, &str
 
 #[test]
 fn what_the_python_library_writes_is_read_wherever_the_message_is_defined() {
-    let (proto, set) = (testdata("orders.proto"), testdata("orders.desc"));
+    let proto = testdata("orders.proto");
+    let set = testdata("orders.desc");
     let text = std::fs::read_to_string(&proto).unwrap();
     for (option, value, class) in [
         ("protobuf.schema-file", proto.as_str(), "shop.Order"),

@@ -218,7 +218,8 @@ impl Field {
         }
         let lists = column.as_list::<i32>();
         let offsets = lists.value_offsets();
-        let (places, elements) = (offsets[row] as usize..offsets[row + 1] as usize, lists.values().as_ref());
+        let places = offsets[row] as usize..offsets[row + 1] as usize;
+        let elements = lists.values().as_ref();
         if !self.is_packed || places.is_empty() {
             return places.into_iter().try_for_each(|place| self.write_element(elements, place, null, out).map(drop));
         }

@@ -159,7 +159,8 @@ async fn with_defaults(
     mut from: Positions,
     partitions: &[TopicPartition],
 ) -> Result<Positions> {
-    let (table, name) = (&source.spec.connector, &source.spec.table);
+    let table = &source.spec.connector;
+    let name = &source.spec.table;
     let missing: Vec<TopicPartition> =
         partitions.iter().filter(|partition| !from.contains_key(partition)).cloned().collect();
     let Some(first) = missing.first() else { return Ok(from) };

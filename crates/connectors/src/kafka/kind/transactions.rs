@@ -48,7 +48,8 @@ impl Transaction {
 
     /// What a settlement says of it.
     pub fn decision(self, sink: &CommittedSink, settlement: &Settlement) -> Decision {
-        let (subtask, attempt) = ((sink.chain, SubtaskIndex(self.subtask)), Attempt(self.attempt));
+        let subtask = (sink.chain, SubtaskIndex(self.subtask));
+        let attempt = Attempt(self.attempt);
         let decision = settlement.decision(subtask, attempt, Some(BarrierId(self.after.saturating_add(1))));
         // What an attempt commits comes behind all that was to become of older ones: they write no more, and whatever they begin
         // nevertheless would hold readers up.

@@ -65,13 +65,15 @@ pub(super) async fn lost(
         let stream = &group.stream;
         let splits = positions.iter().filter(|of| of.uid == source.uid).flat_map(|of| &of.splits);
         for position in splits.filter(|position| !position.finished) {
-            let (partition, at) = (splits::parse_partition(&position.split)?, position.offset);
+            let partition = splits::parse_partition(&position.split)?;
+            let at = position.offset;
             let Some(partitions) = held.get(stream).and_then(Option::as_ref) else {
                 lost.insert(format!("stream {stream} does not exist any more"));
                 continue;
             };
             let Some(extent) = partitions.iter().find(|info| info.partition == partition) else { continue };
-            let (head, end) = (extent.head.0, extent.end.0);
+            let head = extent.head.0;
+            let end = extent.end.0;
             if at < head {
                 let gone = head - at;
                 lost.insert(format!(

@@ -27,7 +27,8 @@ pub fn decisions(job: &JobId, sink: &CommittedSink, settlement: &Settlement) -> 
     let family = ProducerId::new(producer_family(job, &sink.uid))?;
     let commit = settlement.commit.as_ref().map(|to| (epoch(to.writers.attempt), to.barrier.0));
     let Some(writers) = &settlement.below else { return Ok(vec![FamilyDecision { family, commit, below: None }]) };
-    let (below, subtask) = (Some(epoch(writers.attempt)), |index| (sink.chain, SubtaskIndex(index)));
+    let below = Some(epoch(writers.attempt));
+    let subtask = |index| (sink.chain, SubtaskIndex(index));
     if !writers.taken_over.keys().any(|(chain, _)| *chain == sink.chain) {
         return Ok(vec![FamilyDecision { family, commit, below }]);
     }

@@ -57,7 +57,8 @@ impl Running {
 
     /// Tells the leader something, and answers whatever it asks for; how many snapshots were completed.
     fn play(&mut self, event: Event) -> usize {
-        let (mut events, mut completed) = (VecDeque::from([event]), 0);
+        let mut events = VecDeque::from([event]);
+        let mut completed = 0;
         while let Some(event) = events.pop_front() {
             for effect in self.cluster.tell(event) {
                 completed += usize::from(matches!(effect, Effect::KeepPositions(..)));
@@ -68,7 +69,8 @@ impl Running {
     }
 
     fn answers(&self, effect: Effect) -> Vec<Event> {
-        let (job, step) = (self.job.clone(), |step| Event::Step(self.job.clone(), step));
+        let job = self.job.clone();
+        let step = |step| Event::Step(self.job.clone(), step);
         let answer = match effect {
             Effect::StartGroups { snapshot, .. } => step(checkpoint::Event::GroupsStarted(snapshot, Ok(()))),
             Effect::Send(_, _, ToTaskManager::Trigger(trigger)) => {

@@ -60,7 +60,8 @@ fn take(state: &mut State, at: u64, of: u32, number: u64, has_output: bool) -> S
 
 fn damage(state: &mut State, snapshot: &SnapshotId) {
     let damage = Some(Error::new(Code::Corrupt, "a flipped bit"));
-    let (snapshot, by) = (snapshot.clone(), Verifier::Restore);
+    let snapshot = snapshot.clone();
+    let by = Verifier::Restore;
     state.apply(Millis(50), Command::Verified { snapshot, by, findings: 1, damage }).unwrap();
 }
 
@@ -142,7 +143,8 @@ fn a_snapshot_is_restored_once_into_the_same_sink_and_not_from_behind_its_output
 fn a_copy_of_a_snapshot_repeats_output_as_the_snapshot_itself_does() {
     let mut state = State::default();
     writing(&mut state, 1);
-    let (first, last) = (take(&mut state, 2, 1, 1, true), take(&mut state, 3, 1, 2, true));
+    let first = take(&mut state, 2, 1, 1, true);
+    let last = take(&mut state, 3, 1, 2, true);
     let copy = |state: &State, of: &SnapshotId| {
         let SnapshotEntry { job, barrier, nonce, .. } = state.snapshots[of].clone();
         let taken = Some(Taken { job, barrier, nonce });
@@ -207,7 +209,9 @@ fn a_rollback_commits_what_was_decided_and_gives_up_what_older_attempts_have_lef
     writing(&mut state, 1);
     take(&mut state, 2, 1, 1, true);
     change(&mut state, 3, 1, JobChange::Restart);
-    let (placements, splits, passed_over) = (Vec::new(), Vec::new(), Vec::new());
+    let placements = Vec::new();
+    let splits = Vec::new();
+    let passed_over = Vec::new();
     let start = StartAttempt {
         job: job(1),
         attempt: Attempt(2),

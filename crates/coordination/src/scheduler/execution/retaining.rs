@@ -165,7 +165,8 @@ impl Execution {
     }
 
     fn cancel_others(&mut self, now: Millis, config: Config, out: &mut Vec<Action>) {
-        let (job, attempt) = (self.id(), self.attempt);
+        let job = self.id();
+        let attempt = self.attempt;
         let task_managers = self.task_managers().into_iter().collect();
         out.push(match self.retained.is_empty() {
             true => Action::CancelAttempt(job, attempt, task_managers),

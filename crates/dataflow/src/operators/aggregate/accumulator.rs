@@ -263,7 +263,8 @@ impl Accumulator {
         let Some(values) = values else { return Err(mismatch()) };
         match (self, &values.data) {
             (Self::WordMean(pages), Data::Words(words)) => for_each(rows, slots, |row, slot| {
-                let (sum, count) = (words[row].wrapping_mul(sign(row)), sign(row));
+                let sum = words[row].wrapping_mul(sign(row));
+                let count = sign(row);
                 pages.get_mut(slot).add(Mean { sum, count }, i64::wrapping_add);
             }),
             (Self::FloatMean(pages), Data::Floats(floats)) => {
@@ -278,7 +279,8 @@ impl Accumulator {
                 }
             }
             (Self::WideMean(pages), Data::Wides(wides)) => for_each(rows, slots, |row, slot| {
-                let (sum, count) = (wides[row] * i128::from(sign(row)), sign(row));
+                let sum = wides[row] * i128::from(sign(row));
+                let count = sign(row);
                 pages.get_mut(slot).add(Mean { sum, count }, add_wide);
             }),
             (Self::Sums(pages), Data::Words(words)) => for_each(rows, slots, |row, slot| {

@@ -223,7 +223,8 @@ impl Masks {
 
 impl Chains {
     fn add(&mut self, owner: u32, entry: u32) {
-        let (owner, index) = (owner as usize, entry as usize);
+        let owner = owner as usize;
+        let index = entry as usize;
         self.heads.resize(self.heads.len().max(owner + 1), NONE);
         self.next.resize(self.next.len().max(index + 1), NONE);
         self.next[index] = std::mem::replace(&mut self.heads[owner], entry);
@@ -261,7 +262,8 @@ pub(crate) fn value_column(set: &ValueSet, entries: &Arc<Vec<FrozenKeys>>) -> Re
 
 /// The column of filters in a snapshot.
 pub(crate) fn mask_column(set: usize, tables: &mut [&mut GroupTable], memory: &Memory) -> Gather {
-    let (mut narrow, mut wide) = (Vec::new(), Vec::new());
+    let mut narrow = Vec::new();
+    let mut wide = Vec::new();
     for table in tables {
         match &mut table.distincts[set].masks {
             Masks::Narrow(pages) => narrow.push(pages.freeze(memory)),

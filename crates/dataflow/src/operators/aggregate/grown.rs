@@ -148,9 +148,12 @@ mod tests {
                 let numbers: Int64Array = slots.iter().map(|slot| (slot % 7 > 0).then_some(i64::from(*slot))).collect();
                 cast(&numbers, &data_type).unwrap()
             };
-            let (mut grown, mut places, mut held) = (Grown::default(), Vec::new(), None);
+            let mut grown = Grown::default();
+            let mut places = Vec::new();
+            let mut held = None;
             for last in 0..300 {
-                let (before, all) = (grown.get(0).cloned(), Vec::from_iter(0..=last));
+                let before = grown.get(0).cloned();
+                let all = Vec::from_iter(0..=last);
                 grown.push(0, last);
                 grown.renew(0, |slots| Ok(of(slots.unwrap_or(&all)))).unwrap();
                 let values = grown.get(0).unwrap();

@@ -176,8 +176,11 @@ pub(super) fn results<'a, L: Iterator<Item = Element<'a>>>(
             column(form, output, lists.map(|list| list.last().unwrap_or(Element::Null)))
         }
         (_, DataType::List(element)) => {
-            let (mut ends, mut valid, mut count) = (vec![0_usize], BooleanBufferBuilder::new(0), 0);
-            let (mut lists, mut current) = (lists, None::<L>);
+            let mut ends = vec![0_usize];
+            let mut valid = BooleanBufferBuilder::new(0);
+            let mut count = 0;
+            let mut lists = lists;
+            let mut current = None::<L>;
             let values = std::iter::from_fn(|| {
                 loop {
                     if let Some(value) = current.as_mut().and_then(Iterator::next) {
@@ -197,7 +200,8 @@ pub(super) fn results<'a, L: Iterator<Item = Element<'a>>>(
                 Error::new(Code::Unsupported, "a batch of arrays has more than 2³¹ elements")
                     .with_hint("Aggregate fewer values into each array.")
             })?;
-            let (ends, nulls) = (OffsetBuffer::new(ends.into()), NullBuffer::new(valid.finish()));
+            let ends = OffsetBuffer::new(ends.into());
+            let nulls = NullBuffer::new(valid.finish());
             let array = ListArray::try_new(Arc::clone(element), ends, values, Some(nulls));
             let array = array.map_err(|error| {
                 Error::internal("the values of an array do not fit its type").with_detail(error.to_string())

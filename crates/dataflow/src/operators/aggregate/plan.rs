@@ -161,7 +161,8 @@ impl Plan {
         if let Some(filter) = spec.filter {
             let filter = field(input, filter)?;
             if *filter.data_type() != DataType::Boolean {
-                let (name, found) = (filter.name(), filter.data_type());
+                let name = filter.name();
+                let found = filter.data_type();
                 return Err(Error::invalid(format!("filter column \"{name}\" is of type {found}, not BOOLEAN")));
             }
         }
@@ -284,7 +285,8 @@ pub(super) fn is_text(data_type: &DataType) -> bool {
 fn check_output(out: &Field, result: &DataType, nullable: bool) -> Result<()> {
     let fits = out.data_type() == result || (is_text(out.data_type()) && is_text(result));
     if !fits {
-        let (name, found) = (out.name(), out.data_type());
+        let name = out.name();
+        let found = out.data_type();
         return Err(Error::invalid(format!("column \"{name}\" is planned as {found}, but its values are {result}")));
     }
     if nullable && !out.is_nullable() {

@@ -201,7 +201,8 @@ fn wide_mean(mean: &Mean<i128>, more: u32) -> Option<i128> {
     if mean.count == 0 || mean.sum == OVERFLOW {
         return None;
     }
-    let (count, scale) = (i128::from(mean.count), 10i128.checked_pow(more)?);
+    let count = i128::from(mean.count);
+    let scale = 10i128.checked_pow(more)?;
     let whole = (mean.sum / count).checked_mul(scale)?;
     let rest = (mean.sum % count).checked_mul(scale)?;
     let rounded = whole + rest / count + (rest % count * 2 / count);

@@ -46,7 +46,10 @@ impl Rows {
     /// For values of a form; the groups' keys have these.
     pub(super) fn new(form: Form, keys: &[Form]) -> Self {
         let rows = RowTable::new(keys, &[form]);
-        let (lists, places, bytes, gone) = (Chains::default(), Places::default(), Vec::new(), Vec::new());
+        let lists = Chains::default();
+        let places = Places::default();
+        let bytes = Vec::new();
+        let gone = Vec::new();
         Self { form, rows, lists, places, bytes, gone, grown: Grown::default(), restored: Vec::new() }
     }
 
@@ -250,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_long_list_that_has_grown_is_as_one_that_is_made_anew() {
-        let (mut rows, data_type) = (Rows::new(Form::Word, &[]), DataType::Int64);
+        let mut rows = Rows::new(Form::Word, &[]);
+        let data_type = DataType::Int64;
         let values =
             |from: i64| Values::new(&(Arc::new(Int64Array::from_iter_values(from..from + 10_000)) as ArrayRef));
         let of = |rows: &Rows| rows.array(1, &data_type).unwrap().as_primitive::<Int64Type>().values().to_vec();
@@ -278,8 +282,10 @@ mod tests {
         ) {
             let numbers: Vec<Option<i32>> = steps.iter().map(|(number, _)| *number).collect();
             for values in columns(&numbers) {
-                let (form, column) = (Form::of(values.data_type()).unwrap(), Values::new(&values).unwrap());
-                let (mut rows, mut left) = (Rows::new(form, &[]), Vec::new());
+                let form = Form::of(values.data_type()).unwrap();
+                let column = Values::new(&values).unwrap();
+                let mut rows = Rows::new(form, &[]);
+                let mut left = Vec::new();
                 for (row, (number, dice)) in steps.iter().enumerate() {
                     match dice {
                         0 => {

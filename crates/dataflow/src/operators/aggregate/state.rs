@@ -48,7 +48,8 @@ pub(crate) fn check_rows(state: &RestoredRows, tables: &[(String, Schema)]) -> R
         let fields = fields.iter().map(|field| format!("{} {}", field.name(), field.data_type()));
         fields.collect::<Vec<_>>().join(", ")
     };
-    let (found, expected) = (describe(&found), describe(&expected));
+    let found = describe(&found);
+    let expected = describe(&expected);
     Err(Error::new(Code::FailedPrecondition, format!("state table \"{name}\" does not match the query"))
         .with_detail(format!("the snapshot has ({found}), the query needs ({expected})"))
         .with_hint("Restore with the query that took the snapshot, or start without state."))
@@ -180,7 +181,9 @@ impl RestoredValues {
     /// From the columns of values and masks.
     pub(crate) fn new(columns: &[ArrayRef]) -> Result<Self> {
         let [values, masks, ..] = columns else { return Err(changed()) };
-        let (rows, values, mut hashes) = (values.len(), Values::for_key(values)?, Vec::new());
+        let rows = values.len();
+        let values = Values::for_key(values)?;
+        let mut hashes = Vec::new();
         weir_state::key_hash::hash_values(std::slice::from_ref(&values), rows, &mut hashes);
         Ok(Self { values, hashes, masks: masks.as_primitive::<UInt64Type>().values().clone() })
     }
@@ -221,12 +224,15 @@ pub(crate) fn freeze_distinct(
     let seen = mask_column(set, tables, memory);
     let entries: Arc<Vec<FrozenKeys>> =
         Arc::new(tables.iter_mut().map(|table| table.distincts[set].entries.freeze(since, memory)).collect());
-    let (owners, owner_of) = (Arc::clone(&entries), owner_of(&plan.sets[set])?);
+    let owners = Arc::clone(&entries);
+    let owner_of = owner_of(&plan.sets[set])?;
     let locate =
         move |row: RowRef| RowRef { segment: row.segment, slot: owner_of(&owners[row.segment as usize], row.slot) };
-    let (groups, owner) = (Arc::clone(keys), locate.clone());
+    let groups = Arc::clone(keys);
+    let owner = locate.clone();
     let hash = move |_: &FrozenKeys, row: RowRef| groups[row.segment as usize].hash(owner(row).slot);
-    let (listed, hash_listed) = (Arc::clone(&entries), hash.clone());
+    let listed = Arc::clone(&entries);
+    let hash_listed = hash.clone();
     let all = move |show: Show<'_>| list(&listed, FrozenKeys::slots, &hash_listed, show);
     let listed = Arc::clone(&entries);
     let changed = move |show: Show<'_>| list(&listed, FrozenKeys::changed_slots, &hash, show);
@@ -453,7 +459,8 @@ impl Accumulator {
             (Self::Moments(pages), Data::Words(counts), Some(Data::Floats(means))) => {
                 let Some(Values { data: Data::Floats(distances), .. }) = columns.get(2) else { return Err(changed()) };
                 for (row, slot) in pairs() {
-                    let (count, mean) = (counts[row as usize], means[row as usize]);
+                    let count = counts[row as usize];
+                    let mean = means[row as usize];
                     *pages.get_mut(slot) = Moments { count, mean, distances: distances[row as usize] };
                 }
             }

@@ -244,7 +244,8 @@ impl GroupTable {
         }
         for (set, distinct) in plan.sets.iter().zip(&mut self.distincts) {
             let Taken { values, hashes, mut bits, .. } = distinct.take_group(from)?;
-            let (owners, rows) = (vec![into; hashes.len()], (0..hashes.len() as u32).collect::<Vec<_>>());
+            let owners = vec![into; hashes.len()];
+            let rows = (0..hashes.len() as u32).collect::<Vec<_>>();
             let found = DistinctValues { owners: &owners, rows: &rows, values: &values, hashes: &hashes };
             distinct.insert(found, &mut bits, &mut scratch.entries)?;
             let values = values.out_of_key(&set.value_type);

@@ -42,14 +42,16 @@ impl Sums {
 
     /// The variance as a fraction; none if it does not exist, `Err` with its nearest number if the fraction has too many digits.
     fn variance(&self, function: AggregateFunction) -> Option<Result<(i128, i128), f64>> {
-        let (count, divisor) = (i128::from(self.count), i128::from(divisor(function, self.count)?));
+        let count = i128::from(self.count);
+        let divisor = i128::from(divisor(function, self.count)?);
         if self.sum == OVERFLOW || self.squares == OVERFLOW {
             return None;
         }
         let exact = self.sum.checked_mul(self.sum).zip(self.squares.checked_mul(count));
         let exact = exact.and_then(|(square, squares)| squares.checked_sub(square)).zip(count.checked_mul(divisor));
         Some(exact.ok_or_else(|| {
-            let (sum, count) = (self.sum as f64, count as f64);
+            let sum = self.sum as f64;
+            let count = count as f64;
             ((self.squares as f64 - sum * sum / count) / divisor as f64).max(0.0)
         }))
     }
@@ -122,7 +124,8 @@ impl Moments {
         if other.count == 0 {
             return;
         }
-        let (own, others) = (self.count as f64, other.count as f64);
+        let own = self.count as f64;
+        let others = other.count as f64;
         let distance = other.mean - self.mean;
         self.count += other.count;
         let all = self.count as f64;
@@ -195,7 +198,8 @@ mod tests {
             kept in prop::collection::vec(-1e3..1e3, 0..20), gone in prop::collection::vec(-1e3..1e3, 0..20),
             more in prop::collection::vec(-1e3..1e3, 0..20),
         ) {
-            let (mut moments, mut others) = (Moments::default(), Moments::default());
+            let mut moments = Moments::default();
+            let mut others = Moments::default();
             kept.iter().chain(&gone).for_each(|value| moments.add(*value));
             gone.iter().for_each(|value| moments.sub(*value));
             more.iter().for_each(|value| others.add(*value));

@@ -194,8 +194,10 @@ mod tests {
 
     #[test]
     fn behind_an_or_only_what_cannot_fail_is_computed_for_all_rows() {
-        let (lower, repeated) = (call("lower", vec![ident("s")]), call("repeat", vec![ident("s"), literal(9)]));
-        let (known, is_x) = (ident("r").is_null(), |text: &Logical| text.clone().eq(literal("x")));
+        let lower = call("lower", vec![ident("s")]);
+        let repeated = call("repeat", vec![ident("s"), literal(9)]);
+        let known = ident("r").is_null();
+        let is_x = |text: &Logical| text.clone().eq(literal("x"));
         assert_eq!(shared_of(&[known.clone().or(is_x(&lower)), lower.clone()]), ["lower(s@0)"]);
         assert_eq!(shared_of(&[known.clone().and(is_x(&lower)), lower]), [""; 0]);
         assert_eq!(shared_of(&[known.or(is_x(&repeated)), repeated]), [""; 0]);

@@ -80,7 +80,10 @@ impl Expr {
 
     /// The same over all rows, but as many at once as fit in memory with what is computed on the way.
     fn evaluate_in_parts(&self, rows: &RecordBatch) -> Result<ArrayRef> {
-        let (mut parts, mut start, mut bytes, mut some) = (Vec::new(), 0, 0, rows.num_rows() / 2);
+        let mut parts = Vec::new();
+        let mut start = 0;
+        let mut bytes = 0;
+        let mut some = rows.num_rows() / 2;
         while start < rows.num_rows() {
             let count = some.min(rows.num_rows() - start);
             match self.attempt(&rows.slice(start, count)) {
@@ -106,7 +109,8 @@ impl Expr {
     /// # Errors
     /// As [`Expr::evaluate`]; and if a constant takes too much memory in so many rows.
     pub fn evaluate_array(&self, rows: &RecordBatch) -> Result<ArrayRef> {
-        let (value, count) = (self.evaluate(rows)?, rows.num_rows());
+        let value = self.evaluate(rows)?;
+        let count = rows.num_rows();
         if let ColumnarValue::Scalar(constant) = &value
             && count > 1
             && constant.size().saturating_mul(count) > WIDE_BYTES
@@ -358,7 +362,8 @@ fn extended(rows: RecordBatch, exprs: &[Expr]) -> Result<RecordBatch> {
     if exprs.is_empty() {
         return Ok(rows);
     }
-    let (mut fields, mut columns) = (rows.schema().fields().to_vec(), rows.columns().to_vec());
+    let mut fields = rows.schema().fields().to_vec();
+    let mut columns = rows.columns().to_vec();
     for expr in exprs {
         let column = expr.evaluate_array(&rows)?;
         fields.push(Arc::new(Field::new(&expr.text, column.data_type().clone(), true)));

@@ -138,7 +138,8 @@ fn repeated(length: bool) -> Calc {
 #[test]
 fn rows_that_become_wide_leave_in_several_batches() {
     let rows = batch(&(0..100).map(|row| (if row < 50 { 1 } else { 1_000 }, row)).collect::<Vec<_>>());
-    let (mut calc, mut out) = (repeated(false), crate::fixtures::Collected::default());
+    let mut calc = repeated(false);
+    let mut out = crate::fixtures::Collected::default();
     let mut progress = calc.process_input(0, rows.clone(), &mut out).unwrap();
     assert_eq!(progress, Progress::More, "there is to be room in between");
     while progress == Progress::More {
@@ -179,7 +180,8 @@ fn changes(rows: &[(RowOp, i64, i64)]) -> Batch {
 fn a_row_that_goes_again_may_be_one_that_nothing_can_be_computed_from() {
     use RowOp::{Delete, Insert, UpdateAfter, UpdateBefore};
     let hand = Arc::default();
-    let (mut calc, mut out) = (quotients(None, &hand), crate::fixtures::Collected::default());
+    let mut calc = quotients(None, &hand);
+    let mut out = crate::fixtures::Collected::default();
     calc.process(changes(&[(Insert, 5, 1), (Insert, 0, 2), (Insert, 0, 2), (Insert, 4, 3)]), &mut out).unwrap();
     assert!(calc.timer_ms().is_some());
     calc.process(changes(&[(UpdateBefore, 0, 2), (UpdateAfter, 2, 2), (Delete, 0, 2)]), &mut out).unwrap();
@@ -211,7 +213,8 @@ fn a_row_that_stays_fails_the_job_if_nothing_can_be_computed_from_it() {
 #[test]
 fn a_snapshot_waits_for_the_rows_that_may_go_again() {
     use RowOp::{Delete, Insert};
-    let (hand, out) = (Arc::default(), &mut crate::fixtures::Collected::default());
+    let hand = Arc::default();
+    let out = &mut crate::fixtures::Collected::default();
     let mut calc = quotients(None, &hand);
     assert!(calc.settling().is_none());
     calc.process(changes(&[(Insert, 0, 1), (Insert, 0, 2)]), out).unwrap();
@@ -231,7 +234,8 @@ fn a_wide_constant_is_repeated_for_some_rows_at_once() {
     let wide = Expr::new(lit("x".repeat(1_000_000)), "a constant");
     assert!(wide.evaluate_array(&crate::fixtures::rows(&[(1, 0); 100])).is_err());
     let output: SchemaRef = Arc::new(Schema::new(vec![Field::new("text", DataType::Utf8, true)]));
-    let (mut calc, mut out) = (Calc::new(None, vec![wide], output).unwrap(), crate::fixtures::Collected::default());
+    let mut calc = Calc::new(None, vec![wide], output).unwrap();
+    let mut out = crate::fixtures::Collected::default();
     let mut progress = calc.process_input(0, batch(&[(1, 0); 100]), &mut out).unwrap();
     while progress == Progress::More {
         progress = calc.resume(&mut out).unwrap();

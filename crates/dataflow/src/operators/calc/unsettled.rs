@@ -60,7 +60,8 @@ impl Unsettled {
         let identity = key.unwrap_or_else(|| (0..schema.fields().len()).collect());
         let fields = identity.iter().map(|&column| SortField::new(schema.field(column).data_type().clone()));
         let converter = RowConverter::new(fields.collect()).ok()?;
-        let (rows, waiting) = (HashMap::new(), Vec::new());
+        let rows = HashMap::new();
+        let waiting = Vec::new();
         Some(Self { identity, by_key, converter, rows, clock, next_number: 0, waiting })
     }
 

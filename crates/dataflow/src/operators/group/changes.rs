@@ -50,7 +50,8 @@ impl Changes {
         }
         let mut first = self.rows.len();
         for place in (0..self.rows.len()).rev() {
-            let (row, slot) = (self.rows[place], slots[place]);
+            let row = self.rows[place];
+            let slot = slots[place];
             if row == EMPTIES {
                 touched.note_emptied(slot);
             } else if !touched.was_emptied(slot) {

@@ -92,7 +92,8 @@ impl GroupAggregate {
             closing.over_until.advance(watermark_ms);
             return Ok(Progress::Done);
         };
-        let (end, slots) = (*first.key(), first.get_mut());
+        let end = *first.key();
+        let slots = first.get_mut();
         let some = self.table.fill(&mut Room::default(), slots.iter().rev().copied());
         let mut over = slots.split_off(slots.len() - some);
         if slots.is_empty() {
@@ -145,7 +146,8 @@ mod tests {
         };
         groups.finish_restore(Horizon::restored(&[(0, 19), (1, 9)].map(part), KeyRange::FULL)).unwrap();
 
-        let (mut out, windows) = (Collected::default(), (0..20).map(|key| (key, 15)).collect::<Vec<_>>());
+        let mut out = Collected::default();
+        let windows = (0..20).map(|key| (key, 15)).collect::<Vec<_>>();
         groups.process(batch(&windows), &mut out).unwrap();
         while groups.advance(Watermark(30), &mut out).unwrap() == Progress::More {}
         let mut emitted: Vec<(i64, i64)> = out.0.iter().flat_map(|batch| values(&batch.rows)).collect();

@@ -114,7 +114,8 @@ impl Counted {
             let (extremes, sums): (Vec<usize>, Vec<usize>) =
                 set.calls[bit].iter().partition(|&&call| is_extreme(plan.calls[call].fold.function));
             for call in sums {
-                let (fold, accumulator) = (plan.calls[call].fold, &mut accumulators[call]);
+                let fold = plan.calls[call].fold;
+                let accumulator = &mut accumulators[call];
                 match retracted {
                     None => accumulator.update(fold, Some(argument), changed_rows, changed_slots)?,
                     Some(gone) => accumulator.change(fold, Some(argument), changed_rows, changed_slots, gone)?,
@@ -170,7 +171,8 @@ impl Counted {
             if !passes(row) {
                 continue;
             }
-            let (count, gone) = (counts.get_mut(entry), is_gone(row));
+            let count = counts.get_mut(entry);
+            let gone = is_gone(row);
             let before = *count;
             *count = if gone { (before - 1).max(0) } else { before + 1 };
             if gone && *count == 0 {

@@ -121,7 +121,8 @@ impl GroupAggregate {
             return Err(Error::internal("an aggregate received an update on an insert-only input"));
         }
         let input = Input::new(&self.plan, batch.rows.columns(), batch.len())?;
-        let (start, end) = (self.range.start(), self.range.end());
+        let start = self.range.start();
+        let end = self.range.end();
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
@@ -153,7 +154,8 @@ impl GroupAggregate {
     fn touch(&mut self, input: &Input, changes: &mut Changes) -> Result<()> {
         let before = self.table.keys.slots();
         self.table.locate(input, &changes.rows, &mut self.scratch)?;
-        let (slots, located) = (self.table.keys.slots(), &mut self.scratch.slots);
+        let slots = self.table.keys.slots();
+        let located = &mut self.scratch.slots;
         self.touched.begin(slots);
         let Some(counts) = &mut self.rows else {
             let aging = self.aging.as_ref();
@@ -171,7 +173,8 @@ impl GroupAggregate {
     fn take_in(&mut self, input: &Input, changes: &Changes) -> Result<()> {
         self.begin_anew()?;
         let Self { plan, table, counted, scratch, .. } = self;
-        let (rows, retracted) = (changes.rows.as_slice(), changes.retracted.as_deref());
+        let rows = changes.rows.as_slice();
+        let retracted = changes.retracted.as_deref();
         if rows.is_empty() {
             return Ok(());
         }
@@ -386,9 +389,12 @@ impl Operator for GroupAggregate {
             return Ok(Portion::All);
         }
         let keys = self.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
-        let (keys, mut hashes) = (keys.collect::<Result<Vec<_>>>()?, Vec::new());
+        let keys = keys.collect::<Result<Vec<_>>>()?;
+        let mut hashes = Vec::new();
         hash_values(&keys, batch.len(), &mut hashes);
-        let (mut parts, mut part, mut room) = (HashMap::new(), 0, Room::wide());
+        let mut parts = HashMap::new();
+        let mut part = 0;
+        let mut room = Room::wide();
         let part_of = |row: usize| {
             // New groups have little yet.
             let Some(slot) = self.table.keys.find(hashes[row], &keys, row) else { return 0 };

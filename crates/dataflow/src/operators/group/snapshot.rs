@@ -48,7 +48,8 @@ impl GroupAggregate {
         }
         groups = with_columns(groups, freeze_calls(&self.plan, &mut [&mut self.table], memory)?);
         if let Some(aging) = &mut self.aging {
-            let (field, written) = (written_field(), aging.expiry.freeze(memory));
+            let field = written_field();
+            let written = aging.expiry.freeze(memory);
             let word = word_column(field.data_type().clone(), move |row| Some(written.written_ms(row.slot)));
             groups = groups.with_column(field, word);
         }
@@ -136,7 +137,8 @@ impl GroupAggregate {
         let input = restored_keys(&self.plan, batch, 1)?;
         let rows: Vec<u32> = (0..batch.num_rows() as u32).collect();
         let slots = self.table.find_all(&input, &rows)?;
-        let (numbers, values) = (Values::new(batch.column(first))?, Values::new(batch.column(first + 1))?);
+        let numbers = Values::new(batch.column(first))?;
+        let values = Values::new(batch.column(first + 1))?;
         match (&mut self.table.accumulators[call], &numbers.data) {
             (Accumulator::Rows(list), Data::Words(numbers)) => list.restore(&values, numbers, &slots),
             _ => Ok(()),
@@ -228,9 +230,11 @@ fn freeze_values(
     counts: Vec<FrozenPages<i64>>,
 ) -> Result<FrozenTable> {
     let name = format!("values{set}");
-    let (listed, hash) = (Arc::clone(&entries), placed_by(plan));
+    let listed = Arc::clone(&entries);
+    let hash = placed_by(plan);
     let all = move |show: Show<'_>| list(&listed, FrozenKeys::slots, &hash, show);
-    let (listed, hash) = (Arc::clone(&entries), placed_by(plan));
+    let listed = Arc::clone(&entries);
+    let hash = placed_by(plan);
     let changed = move |show: Show<'_>| list(&listed, FrozenKeys::changed_slots, &hash, show);
     let mut table = FrozenTable::of_rows(&name, all).with_changes(&entries, changed);
     table = with_columns(table, entry_columns(plan, set, &entries)?);
@@ -238,7 +242,8 @@ fn freeze_values(
         table = table.with_column(field, word_cells(DataType::Int64, Arc::new(vec![pages]), |count| Some(*count)));
     }
     let gone = removed(&entries);
-    let (tombstones, hash) = (Arc::clone(&gone), placed_by(plan));
+    let tombstones = Arc::clone(&gone);
+    let hash = placed_by(plan);
     let listed = move |show: Show<'_>| list(&tombstones, FrozenKeys::slots, &hash, show);
     Ok(table.with_gone(with_columns(FrozenTable::of_rows(&name, listed), entry_columns(plan, set, &gone)?)))
 }

@@ -163,7 +163,8 @@ impl Ends {
         while taken.len() < rows_max
             && let Some(mut entry) = self.rows.first_entry().filter(|entry| *entry.key() <= watermark)
         {
-            let (end, rows) = (*entry.key(), entry.get_mut());
+            let end = *entry.key();
+            let rows = entry.get_mut();
             let some = rows.split_off(rows.len().saturating_sub(rows_max - taken.len()));
             taken.extend(some.into_iter().map(|slot| (end, slot)));
             if rows.is_empty() {

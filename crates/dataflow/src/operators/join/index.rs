@@ -120,7 +120,8 @@ impl Indexes {
 impl Join {
     /// Puts the rows that have come to these keys of an input into their indexes, where there are any.
     pub(super) fn update_indexes(&mut self, kept: usize, keys: &[u32]) -> Result<()> {
-        let (side, mut slots) = (&self.sides[kept], Vec::new());
+        let side = &self.sides[kept];
+        let mut slots = Vec::new();
         let Some(ranges) = self.plan.ranges[kept].as_ref().filter(|_| !side.indexes.by_key.is_empty()) else {
             return Ok(());
         };
@@ -128,7 +129,8 @@ impl Join {
         keys.sort_unstable();
         keys.dedup();
         for key in keys {
-            let (known, mut slot) = (&side.indexes.by_key[&key].nodes, side.first(key));
+            let known = &side.indexes.by_key[&key].nodes;
+            let mut slot = side.first(key);
             while slot != NONE && !known.contains_key(&slot) {
                 slots.push(slot);
                 slot = side.next(slot);
@@ -137,7 +139,8 @@ impl Join {
         for slots in slots.chunks(side.batch_rows()) {
             let starts = self.values_of_kept(kept, &ranges.start, slots)?;
             let ends = ranges.end.as_ref().map(|end| self.values_of_kept(kept, end, slots)).transpose()?;
-            let (side, mut ends) = (&mut self.sides[kept], ends.into_iter().flatten());
+            let side = &mut self.sides[kept];
+            let mut ends = ends.into_iter().flatten();
             for (&slot, start) in slots.iter().zip(starts) {
                 side.indexes.add(side.rows.owner(slot), slot, start, ends.next());
             }
@@ -146,9 +149,11 @@ impl Join {
     }
 
     fn values_of_kept(&self, kept: usize, term: &Term, slots: &[u32]) -> Result<Vec<Value>> {
-        let (plan, keys, side) = (&self.plan, &self.keys, &self.sides[kept]);
-        let (pairs, found) =
-            (Pairs { plan, keys, kept, side, batch: None, rows: slots, slots }, GatherCache::default());
+        let plan = &self.plan;
+        let keys = &self.keys;
+        let side = &self.sides[kept];
+        let pairs = Pairs { plan, keys, kept, side, batch: None, rows: slots, slots };
+        let found = GatherCache::default();
         let columns = term.reads.iter().map(|&column| pairs.column(&found, InputColumn { input: kept, column }));
         term.values(columns.collect::<Result<_>>()?)
     }

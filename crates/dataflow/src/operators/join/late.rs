@@ -18,7 +18,8 @@ pub(super) type Passed = HashMap<u32, i64>;
 impl Join {
     /// The event time of a row that is kept, as its input has it.
     pub(super) fn time_of(&self, input: usize, slot: u32) -> Option<i64> {
-        let (plan, side) = (&self.plan.inputs[input], &self.sides[input]);
+        let plan = &self.plan.inputs[input];
+        let side = &self.sides[input];
         match plan.places[self.plan.bounds.as_ref()?.column(input)] {
             ColumnLocation::Value(value) => side.rows.get(slot).word(value),
             ColumnLocation::Key(key) => match self.keys.key(key, side.rows.owner(slot)) {

@@ -33,7 +33,8 @@ impl Join {
     /// A row of the batch matches one that is kept.
     fn match_row(&mut self, pending: &mut Pending, row: u32, slot: u32) {
         let Self { plan, sides, emitted, gone, clock, .. } = self;
-        let (side, adds) = (&mut sides[1 - pending.input], pending.adds(row as usize));
+        let side = &mut sides[1 - pending.input];
+        let adds = pending.adds(row as usize);
         let Some(partners) = &mut side.partners else {
             if !plan.kind.is_filter() {
                 emitted.push(adds, row, slot);
@@ -87,7 +88,8 @@ impl Join {
             return;
         };
         while pending.unsettled < row {
-            let (settled, partners) = (pending.unsettled, std::mem::take(&mut pending.partners));
+            let settled = pending.unsettled;
+            let partners = std::mem::take(&mut pending.partners);
             pending.unsettled += 1;
             let kept = pending.kept[settled];
             if kept == LEFT_OUT {

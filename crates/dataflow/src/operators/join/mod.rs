@@ -166,14 +166,19 @@ impl Join {
 
     /// Emits a batch of what was noted; `kept` is the input whose rows were found in state, and `pending` has the others.
     fn emit(&mut self, kept: usize, pending: Option<&Pending>, out: &mut dyn Collector) -> Result<()> {
-        let (plan, keys, side, Emitted { ops, rows, slots, sent }) =
-            (&self.plan, &self.keys, &self.sides[kept], &self.emitted);
+        let plan = &self.plan;
+        let keys = &self.keys;
+        let side = &self.sides[kept];
+        let Emitted { ops, rows, slots, sent } = &self.emitted;
         let bytes = pending.map_or(&[][..], |pending| &pending.bytes);
         let some = *sent..sent + side.batch_len(bytes, &rows[*sent..], &slots[*sent..]);
         if !some.is_empty() {
-            let (rows, slots, ops) = (&rows[some.clone()], &slots[some.clone()], &ops[some.clone()]);
+            let rows = &rows[some.clone()];
+            let slots = &slots[some.clone()];
+            let ops = &ops[some.clone()];
             let batch = pending.map(|pending| &pending.batch.rows);
-            let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, GatherCache::default());
+            let pairs = Pairs { plan, keys, kept, side, batch, rows, slots };
+            let found = GatherCache::default();
             let columns = plan.output.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
             let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
             let batch = RecordBatch::try_new_with_options(SchemaRef::clone(&plan.schema), columns, &options)
@@ -240,7 +245,8 @@ impl Operator for Join {
     fn forget_old(&mut self) -> Result<Progress> {
         let Some(clock) = &self.clock else { return Ok(Progress::Done) };
         let now_ms = clock.now_ms();
-        let (mut keys, mut progress) = (Vec::new(), Progress::Done);
+        let mut keys = Vec::new();
+        let mut progress = Progress::Done;
         for side in &mut self.sides {
             if let Some(some) = side.expire(&self.keys, now_ms)? {
                 keys.extend(some);

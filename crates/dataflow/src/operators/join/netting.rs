@@ -78,8 +78,10 @@ struct Packed {
 impl Packed {
     fn new<'a>(columns: impl Iterator<Item = &'a ArrayRef> + Clone, rows: usize) -> Result<Self> {
         let forms = columns.clone().map(|column| Form::of(column.data_type())).collect::<Result<Vec<_>>>()?;
-        let (values, layout) = (columns.map(Values::new).collect::<Result<Vec<_>>>()?, Layout::new(&forms));
-        let (mut bytes, mut starts) = (Vec::new(), vec![0]);
+        let values = columns.map(Values::new).collect::<Result<Vec<_>>>()?;
+        let layout = Layout::new(&forms);
+        let mut bytes = Vec::new();
+        let mut starts = vec![0];
         for row in 0..rows {
             layout.pack(&values, row, &mut bytes);
             starts.push(bytes.len());
@@ -93,7 +95,8 @@ impl Packed {
 
     /// Offers each of these rows to `pairs` with the last equal one before it that is still single.
     fn pair_off(&self, rows: impl Iterator<Item = usize>, mut pairs: impl FnMut(usize, usize) -> bool) {
-        let (mut last, mut before) = (HashMap::with_capacity(self.starts.len()), vec![NONE; self.starts.len()]);
+        let mut last = HashMap::with_capacity(self.starts.len());
+        let mut before = vec![NONE; self.starts.len()];
         for row in rows {
             let last = last.entry(self.row(row)).or_insert(NONE);
             if *last != NONE && pairs(*last as usize, row) {
@@ -114,12 +117,14 @@ impl Join {
         (keys, values): (&[u32], &[Values]),
         kept: &mut [u32],
     ) -> Result<Netted> {
-        let (rows, columns) = (batch.len(), batch.rows.columns());
+        let rows = batch.len();
+        let columns = batch.rows.columns();
         let comes = |row: usize| adds(batch, row);
         if batch.ops.is_none() || self.plan.bounds.is_some() || (0..rows).all(|row| comes(row) == comes(0)) {
             return Ok(Netted::default());
         }
-        let (plan, side) = (&self.plan, &mut self.sides[input]);
+        let plan = &self.plan;
+        let side = &mut self.sides[input];
         Packed::new(columns.iter(), rows)?.pair_off(0..rows, |first, second| {
             if comes(first) == comes(second) {
                 return false;

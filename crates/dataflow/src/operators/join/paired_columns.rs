@@ -56,7 +56,8 @@ impl Repeated {
     fn among(all: &[u32]) -> Option<Self> {
         let (&first, true) = (all.first()?, all.len() >= Self::PAIRS_MIN) else { return None };
         let mut seen = [(first, 0); Self::REMEMBERED];
-        let (mut slots, mut picks) = (vec![first], Vec::with_capacity(all.len()));
+        let mut slots = vec![first];
+        let mut picks = Vec::with_capacity(all.len());
         for &slot in all {
             let seen = &mut seen[slot as usize % Self::REMEMBERED];
             if seen.0 != slot {

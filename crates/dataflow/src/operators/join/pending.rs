@@ -56,7 +56,8 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) fn new(input: usize, batch: Batch, keys: Vec<u32>, kept: Vec<u32>, firsts: Vec<u32>) -> Self {
-        let (bytes, candidate) = (batch.row_bytes(), firsts.first().copied().unwrap_or(NONE));
+        let bytes = batch.row_bytes();
+        let candidate = firsts.first().copied().unwrap_or(NONE);
         Self {
             input,
             batch,
@@ -147,7 +148,8 @@ impl Candidates {
     pub(super) fn retain(&mut self, mut keeps: impl FnMut(u32, u32) -> bool) {
         let mut left = 0;
         for index in 0..self.rows.len() {
-            let (row, slot) = (self.rows[index], self.slots[index]);
+            let row = self.rows[index];
+            let slot = self.slots[index];
             if keeps(row, slot) {
                 (self.rows[left], self.slots[left]) = (row, slot);
                 left += 1;
@@ -235,7 +237,8 @@ impl Join {
         if listed.rows.is_empty() {
             self.list(pending, &mut listed)?;
         }
-        let (rows, slots) = (&listed.rows[listed.taken..], &listed.slots[listed.taken..]);
+        let rows = &listed.rows[listed.taken..];
+        let slots = &listed.slots[listed.taken..];
         let count = match self.plan.condition.as_ref().is_some_and(|condition| condition.reads_texts) {
             true => self.sides[1 - pending.input].batch_len(&pending.bytes, rows, slots),
             false => rows.len().min(PAIRS_MAX),
@@ -253,7 +256,9 @@ impl Join {
         let first_only = self.plan.only_keys_of(kept) || self.plan.has_versions();
         let has_ranges = self.plan.ranges[kept].is_some();
         while pending.row < pending.firsts.len() && rows.len() < PAIRS_MAX {
-            let (row, before, other) = (pending.row, rows.len(), &self.sides[kept]);
+            let row = pending.row;
+            let before = rows.len();
+            let other = &self.sides[kept];
             let begins = has_ranges && pending.candidate != NONE && pending.candidate == pending.firsts[row];
             if begins && other.indexes.has(pending.keys[row]) && self.search(pending, row, slots)? {
                 rows.resize(slots.len(), row as u32);
@@ -297,7 +302,8 @@ impl Join {
         let mut answers = Vec::with_capacity(twins.len());
         while answers.len() < twins.len() {
             // A twin may be much longer than its row.
-            let (twins, partners) = (&twins[answers.len()..], &partners[answers.len()..]);
+            let twins = &twins[answers.len()..];
+            let partners = &partners[answers.len()..];
             let count = self.sides[1 - pending.input].batch_len(&pending.bytes, twins, partners);
             match self.test(pending, &twins[..count], &partners[..count])? {
                 Some(passed) => answers.extend(&passed),
@@ -313,8 +319,12 @@ impl Join {
     fn test(&self, pending: &Pending, rows: &[u32], slots: &[u32]) -> Result<Option<BooleanBuffer>> {
         let Some(condition) = self.plan.condition.as_ref().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let kept = 1 - pending.input;
-        let (plan, keys, side, batch) = (&self.plan, &self.keys, &self.sides[kept], Some(&pending.batch.rows));
-        let (pairs, found) = (Pairs { plan, keys, kept, side, batch, rows, slots }, GatherCache::default());
+        let plan = &self.plan;
+        let keys = &self.keys;
+        let side = &self.sides[kept];
+        let batch = Some(&pending.batch.rows);
+        let pairs = Pairs { plan, keys, kept, side, batch, rows, slots };
+        let found = GatherCache::default();
         let columns = condition.reads.iter().map(|&column| pairs.column(&found, column)).collect::<Result<Vec<_>>>()?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);

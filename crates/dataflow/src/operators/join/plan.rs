@@ -57,7 +57,8 @@ pub(super) struct JoinPlan {
 impl JoinPlan {
     pub(super) fn new(spec: &JoinSpec, inputs: [&SchemaRef; 2], schema: SchemaRef) -> Result<Self> {
         let plan = |number: usize| -> Result<RowPlan> {
-            let (input, schema) = (&spec.inputs[number], inputs[number]);
+            let input = &spec.inputs[number];
+            let schema = inputs[number];
             let mut plan = RowPlan::new(&input.keys, &[], schema, true)?;
             plan.fields = plan.fields.with_meanings(&input.keys, &input.columns);
             Ok(plan)

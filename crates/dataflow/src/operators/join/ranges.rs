@@ -86,7 +86,8 @@ impl Ranges {
                 Operator::Gt | Operator::GtEq => (right, left),
                 _ => return None,
             };
-            let (less, more) = (Term::new(less, joined, width)?, Term::new(more, joined, width)?);
+            let less = Term::new(less, joined, width)?;
+            let more = Term::new(more, joined, width)?;
             let strict = matches!(op, Operator::Lt | Operator::Gt);
             let fits = less.input != more.input && less.data_type == more.data_type;
             fits.then_some(Comparison { less, more, strict, conjunct })

@@ -44,7 +44,8 @@ pub(super) struct Side {
 
 impl Side {
     pub(super) fn new(plan: &JoinPlan, input: usize) -> Self {
-        let (rows, go) = (&plan.inputs[input], plan.rows_go(input));
+        let rows = &plan.inputs[input];
+        let go = plan.rows_go(input);
         let table = RowTable::new(&rows.key_forms, &rows.value_forms);
         Self {
             rows: if go { table } else { table.growing() },

@@ -38,7 +38,8 @@ impl Join {
         for ((side, plan), name) in self.sides.iter_mut().zip(&self.plan.inputs).zip(TABLES) {
             let mut table = side.rows.freeze(since, memory).into_table(name, keys.clone(), &plan.fields)?;
             if self.plan.has_versions() || self.plan.judges_late_rows() {
-                let (field, passed) = (passed_field(), side.passed.clone());
+                let field = passed_field();
+                let passed = side.passed.clone();
                 let column = word_column(field.data_type().clone(), move |row| passed.get(&row.slot).copied());
                 table = table.with_column(field, column);
             }
@@ -64,11 +65,14 @@ impl Join {
     /// See [`crate::operator::Operator::restore`].
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
         check_rows(state, &[0, 1].map(|input| (TABLES[input].to_owned(), self.state_schema(input))))?;
-        let (input, batch) = (usize::from(state.table == TABLES[1]), &state.rows);
-        let (keys, width) = (self.plan.inputs[input].keys.len(), self.plan.inputs[input].values.len());
+        let input = usize::from(state.table == TABLES[1]);
+        let batch = &state.rows;
+        let keys = self.plan.inputs[input].keys.len();
+        let width = self.plan.inputs[input].values.len();
         let now_ms = self.clock.as_ref().map_or(0, Clock::now_ms);
         let mut slots = Vec::new();
-        let (columns, rows) = (batch.columns(), batch.num_rows());
+        let columns = batch.columns();
+        let rows = batch.num_rows();
         let key_values = columns[1..=keys].iter().map(Values::for_key).collect::<Result<Vec<_>>>()?;
         let hashes = checked_hashes(batch, &key_values)?;
         let all: Vec<u32> = (0..rows as u32).collect();
@@ -84,7 +88,8 @@ impl Join {
         let deleted = if self.sides[input].deleted.is_some() { Some(words(columns.len() - 1)?) } else { None };
         let written = written_ms(batch)?;
         let values = columns[2 + keys..2 + keys + width].iter().map(Values::new).collect::<Result<Vec<_>>>()?;
-        let (ends, passed) = (self.ends_of(input, batch)?, passed_ms(batch));
+        let ends = self.ends_of(input, batch)?;
+        let passed = passed_ms(batch);
         for (row, &key) in slots.iter().enumerate() {
             self.sides[input].rows.set_time(written.as_ref().map_or(now_ms, |written| written[row]));
             let partners = partners.as_ref().map_or(0, |partners| partners[row]);

@@ -161,7 +161,8 @@ impl Tree {
 
     /// Gives a node these children, and answers it.
     fn link(&mut self, id: u32, left: u32, right: u32) -> u32 {
-        let (mut least, mut most) = (id, id);
+        let mut least = id;
+        let mut most = id;
         for child in [left, right] {
             if child == NONE || self.ends.is_empty() {
                 continue;
@@ -259,7 +260,8 @@ mod tests {
             has_ends: bool,
         ) {
             let point = |value: u8| Point::Bytes([value].into());
-            let (mut tree, mut model) = (Tree::default(), Vec::<(u32, u32, u8, u8)>::new());
+            let mut tree = Tree::default();
+            let mut model = Vec::<(u32, u32, u8, u8)>::new();
             for (slot, (start, end, dice, cuts)) in (0..).zip(steps) {
                 if dice < 80 && !model.is_empty() {
                     let (node, ..) = model.swap_remove(usize::from(dice) % model.len());

@@ -47,7 +47,8 @@ impl Join {
             return Ok(Progress::More);
         }
         // No left row before these times is left: of each key, the last of them is the first that is of use.
-        let (rows, mut firsts) = (&self.sides[1].rows, HashMap::new());
+        let rows = &self.sides[1].rows;
+        let mut firsts = HashMap::new();
         // A late one may have gone before, and another row be in its place, whose time has not come.
         let is_due = |&(due_ms, slot): &(i64, u32)| {
             let passed = self.sides[1].passed.get(&slot).copied().unwrap_or(i64::MIN);
@@ -94,7 +95,8 @@ impl Join {
     /// The versions of a key in their order.
     fn versions(&self, key: u32) -> Vec<Version> {
         let side = &self.sides[1];
-        let (mut versions, mut version) = (Vec::new(), side.first(key));
+        let mut versions = Vec::new();
+        let mut version = side.first(key);
         while version != NONE {
             versions.push((self.time_ms(1, version), side.rows.number(version), version));
             version = side.next(version);
@@ -112,9 +114,11 @@ impl Join {
     /// All columns of left rows that are kept.
     fn left_rows(&self, slots: &[u32]) -> Result<RecordBatch> {
         let schema = SchemaRef::clone(&self.plan.inputs[0].input);
-        let (plan, keys, side) = (&self.plan, &self.keys, &self.sides[0]);
-        let (pairs, found) =
-            (Pairs { plan, keys, kept: 0, side, batch: None, rows: slots, slots }, GatherCache::default());
+        let plan = &self.plan;
+        let keys = &self.keys;
+        let side = &self.sides[0];
+        let pairs = Pairs { plan, keys, kept: 0, side, batch: None, rows: slots, slots };
+        let found = GatherCache::default();
         let columns = 0..schema.fields().len();
         let columns = columns.map(|column| pairs.column(&found, InputColumn { input: 0, column }));
         let columns = columns.collect::<Result<Vec<_>>>()?;

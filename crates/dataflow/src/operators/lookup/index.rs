@@ -233,7 +233,8 @@ impl Index {
         while rows.len() < count
             && let Some(&last) = last.get(*next)
         {
-            let (start, mut row) = (rows.len(), last);
+            let start = rows.len();
+            let mut row = last;
             while row != NONE {
                 if self.replaced.as_ref().is_none_or(|replaced| !replaced.dead[row as usize]) {
                     rows.push(row);

@@ -86,7 +86,9 @@ impl LookupJoin {
             },
             None => return Err(Error::internal("the reader of a lookup table has stopped")),
         };
-        let (pending, matches, batch_rows) = (None, Matches::default(), batch_rows.max(1));
+        let pending = None;
+        let matches = Matches::default();
+        let batch_rows = batch_rows.max(1);
         Ok(Self { spec, schema, index, changes, pending, matches, batch_rows })
     }
 

@@ -77,7 +77,8 @@ async fn join(spec: LookupJoinSpec, rows: RecordBatch) -> (LookupJoin, mpsc::Sen
 #[tokio::test]
 async fn a_wide_row_among_narrow_ones_is_repeated_some_times_at_once() {
     const ROWS: usize = 2_000;
-    let (narrow, wide) = ("x".to_owned(), "x".repeat(100_000));
+    let narrow = "x".to_owned();
+    let wide = "x".repeat(100_000);
     let rows: Vec<_> =
         (0..5_000).map(|key| (Some(key), if key == 7 { wide.as_str() } else { narrow.as_str() })).collect();
     let (mut join, _sender) = join(spec(false, &[]), table(&rows)).await;

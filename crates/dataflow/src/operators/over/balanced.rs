@@ -26,7 +26,8 @@ pub(super) struct Balanced<'a> {
 impl<'a> Balanced<'a> {
     pub(super) fn new(frames: &'a [Range<usize>], numbers: &[i64]) -> Self {
         let priority = |row: usize| xxh3_64(&numbers[row].to_le_bytes());
-        let (mut children, mut upwards) = (vec![[None; 2]; numbers.len()], Vec::with_capacity(numbers.len()));
+        let mut children = vec![[None; 2]; numbers.len()];
+        let mut upwards = Vec::with_capacity(numbers.len());
         // The rows on the way from the root to the last one.
         let mut spine: Vec<usize> = Vec::new();
         for row in 0..numbers.len() {

@@ -83,14 +83,17 @@ impl Compared {
     /// Adds the rows that the changes of one key bear on.
     pub(super) fn add(&mut self, sorted: &Sorted, reach: FrameBounds, changes: &[Change]) {
         let Some(first) = changes.first() else { return };
-        let (list, nothing) = (&sorted.lists[first.key as usize], Input::default());
-        let (len, list) = (list.len(), list.ranked());
+        let list = &sorted.lists[first.key as usize];
+        let nothing = Input::default();
+        let len = list.len();
+        let list = list.ranked();
         let mut clusters: Vec<Cluster> = Vec::new();
         for &change in changes {
             let rank = list.find(|other| sorted.compare_with_age(&nothing, other, change.entry).is_lt());
             let around =
                 |reach: FrameBounds| reach.around(sorted, (change.entry, rank), len, |_, before| list.find(before));
-            let (read, affected) = (around(reach.read()), around(reach.affected()));
+            let read = around(reach.read());
+            let affected = around(reach.affected());
             match clusters.last_mut().filter(|last| read.start <= last.read.end) {
                 Some(last) => {
                     (last.read.end, last.affected.end) = (read.end, affected.end);
@@ -103,7 +106,8 @@ impl Compared {
         for Cluster { read, affected, changes } in clusters {
             let bases = (before.members.len(), after.members.len());
             after.members.extend(list.range(read.clone()));
-            let (now, mut next) = (&after.members[bases.1..], 0);
+            let now = &after.members[bases.1..];
+            let mut next = 0;
             for (rank, Change { entry, came, .. }) in changes {
                 before.members.extend_from_slice(&now[next..rank - read.start]);
                 before.members.extend((!came).then_some(entry));

@@ -44,7 +44,8 @@ impl Ordered {
     /// How many of the first rows of a batch make one with their results, in the order of processing time.
     pub(super) fn first_rows(&self, batch: &Batch) -> Result<usize> {
         let keys = self.sorted.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
-        let (keys, mut hashes) = (keys.collect::<Result<Vec<_>>>()?, Vec::new());
+        let keys = keys.collect::<Result<Vec<_>>>()?;
+        let mut hashes = Vec::new();
         hash_values(&keys, batch.len(), &mut hashes);
         let mut by_key = HashMap::new();
         let bytes = batch.row_bytes().into_iter().enumerate().map(|(row, own)| {

@@ -30,7 +30,8 @@ pub(super) fn add_frames(
     equal: impl Fn(Entry, Entry) -> bool,
     frames: &mut Vec<Range<usize>>,
 ) {
-    let (mut start, mut end) = (0, wanted.start);
+    let mut start = 0;
+    let mut end = wanted.start;
     for index in wanted {
         let entry = entries[index];
         match frame {
@@ -122,7 +123,9 @@ impl Calls {
         if frames.is_empty() || !self.plan.calls.iter().any(|call| call.of_set && !slides(call)) {
             return self.over_some(&input, frames, numbers);
         }
-        let (mut parts, mut first, mut members) = (Vec::new(), 0, 0);
+        let mut parts = Vec::new();
+        let mut first = 0;
+        let mut members = 0;
         for (index, frame) in frames.iter().enumerate() {
             members += frame.len();
             if members >= MEMBERS_MAX || index + 1 == frames.len() {
@@ -151,7 +154,8 @@ impl Calls {
         }
         if slide.contains(&false) {
             // All rows of all frames, each for its result; what slides has its results already.
-            let (mut scratch, mut counted) = (Scratch::default(), GroupTable::new(&self.plan, 0)?);
+            let mut scratch = Scratch::default();
+            let mut counted = GroupTable::new(&self.plan, 0)?;
             counted.accumulators.iter_mut().for_each(|accumulator| accumulator.grow(frames.len()));
             let members = (0..).zip(frames).flat_map(|(slot, frame)| frame.clone().map(move |row| (row as u32, slot)));
             let mut members = members.peekable();
@@ -210,7 +214,9 @@ impl Slide for Anew<'_> {
         remove: impl Fn(&mut S, usize),
         mut put: impl FnMut(u32, &S) -> Result<()>,
     ) -> Result<()> {
-        let (mut state, mut start, mut end) = (S::default(), 0, 0);
+        let mut state = S::default();
+        let mut start = 0;
+        let mut end = 0;
         for (slot, frame) in (0..).zip(self.0) {
             if frame.start >= end || frame.start < start || frame.end < end {
                 state.clear();
@@ -358,7 +364,11 @@ fn slide<T: Clone>(
     mut put: impl FnMut(u32, Option<T>),
 ) {
     // The stretch is `start..middle`, what has come behind it `middle..end`.
-    let (mut tails, mut start, mut middle, mut end, mut behind) = (Vec::<Option<T>>::new(), 0, 0, 0, None);
+    let mut tails = Vec::<Option<T>>::new();
+    let mut start = 0;
+    let mut middle = 0;
+    let mut end = 0;
+    let mut behind = None;
     for (slot, frame) in (0..).zip(frames) {
         if frame.start >= end || frame.start < start || frame.end < end {
             (start, middle, end, behind) = (frame.start, frame.start, frame.start, None);
@@ -409,7 +419,8 @@ mod tests {
         let frames: Vec<_> = (0..ROWS).map(|row| 0..row + 1).collect();
         assert!(frames.iter().map(|frame| frame.len()).sum::<usize>() > MEMBERS_MAX);
         let found = calls.over(&[Arc::new(StringArray::from(texts.clone()))], ROWS, &frames).unwrap();
-        let (greatest, lists) = (found[0].as_string::<i32>(), found[1].as_list::<i32>());
+        let greatest = found[0].as_string::<i32>();
+        let lists = found[1].as_list::<i32>();
         for row in 0..ROWS {
             assert_eq!(greatest.value(row), texts[..=row].iter().max().unwrap());
             let list = lists.value(row);
@@ -423,7 +434,9 @@ mod tests {
             values in prop::collection::vec(prop::option::of(0u32..100), 1..60),
             steps in prop::collection::vec((0usize..4, 0usize..4, 0usize..20), 1..60),
         ) {
-            let (mut start, mut end, mut frames) = (0, 0, Vec::new());
+            let mut start = 0;
+            let mut end = 0;
+            let mut frames = Vec::new();
             for (forward, longer, dice) in steps {
                 if dice == 0 {
                     (start, end) = (0, 0);

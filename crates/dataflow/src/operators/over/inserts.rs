@@ -70,7 +70,9 @@ impl Ordered {
         if matches!(spec.frame, Frame::Between { .. }) {
             return Err(Error::invalid("insert-only OVER aggregation requires a frame that ends at the current row"));
         }
-        let (width, mut order, mut kept) = (input.fields().len(), spec.order.clone(), SchemaRef::clone(input));
+        let width = input.fields().len();
+        let mut order = spec.order.clone();
+        let mut kept = SchemaRef::clone(input);
         let mut time_key = None;
         if let (OverMode::EventTime, Some(sort)) = (&spec.mode, order.first_mut())
             && spec.keys.contains(&sort.column)
@@ -89,8 +91,12 @@ impl Ordered {
         let totals = if unbounded {
             let keys = spec.keys.iter().map(|&key| std::sync::Arc::new(input.field(key).clone()));
             let schema = Schema::new(keys.chain(results.iter().cloned()).collect::<Vec<_>>());
-            let (keys, aggregates) = (spec.keys.clone(), spec.aggregates.clone());
-            let (retracting, update_before, window_end, combined) = (false, false, None, false);
+            let keys = spec.keys.clone();
+            let aggregates = spec.aggregates.clone();
+            let retracting = false;
+            let update_before = false;
+            let window_end = None;
+            let combined = false;
             let spec = GroupAggregateSpec { keys, aggregates, retracting, update_before, window_end, combined };
             Some(GroupAggregate::new(&spec, input, std::sync::Arc::new(schema), range)?.with_ttl(ttl)?)
         } else {
@@ -152,7 +158,9 @@ impl Ordered {
         let list = &self.sorted.lists[key as usize];
         let new = list.iter_from(list.spot(emitted)).take_while(|entry| entry.lead <= until);
         if self.totals.is_some() {
-            let (together, mut step, mut before) = (matches!(self.frame, Frame::Range { .. }), 0, None);
+            let together = matches!(self.frame, Frame::Range { .. });
+            let mut step = 0;
+            let mut before = None;
             for entry in new {
                 if before.replace(entry).is_some_and(|before| !(together && equal(before, entry))) {
                     step += 1;
@@ -177,7 +185,8 @@ impl Ordered {
             }
             frame => frame,
         };
-        let (start, first_frame) = (due.members.len(), due.frames.len());
+        let start = due.members.len();
+        let first_frame = due.frames.len();
         due.rows.extend(entries[read..].iter().map(|entry| entry.row));
         due.members.extend(entries.iter().map(|entry| entry.row));
         add_frames(frame, &entries, read..entries.len(), start, equal, &mut due.frames);
@@ -205,7 +214,8 @@ impl Ordered {
         };
         let mut over = Vec::new();
         if !due.members.is_empty() {
-            let (read, rows) = (columns(&due.members, &mut self.calls.columns.iter().copied())?, due.members.len());
+            let read = columns(&due.members, &mut self.calls.columns.iter().copied())?;
+            let rows = due.members.len();
             over = match &mut self.running {
                 Some(running) => running.over(&self.calls, (&read, rows), &due.stretches, &due.frames)?,
                 None => self.calls.over(&read, rows, &due.frames)?,
@@ -376,7 +386,9 @@ impl Operator for Ordered {
         let keys = time.take_due(watermark.0);
         time.firing.extend(keys);
         let until = time.last_lead(watermark.0);
-        let (mut due, mut visited, mut room) = (Due::default(), Vec::new(), Room::default());
+        let mut due = Due::default();
+        let mut visited = Vec::new();
+        let mut room = Room::default();
         while !room.is_full()
             && let Some(time) = &self.event_time
             && let Some(&key) = time.firing.front()
@@ -485,7 +497,8 @@ mod tests {
 
     #[test]
     fn however_long_a_frame_is_only_what_comes_to_it_and_leaves_it_is_read() {
-        let (mut over, mut out) = (counting(Frame::Rows { preceding: Some(500) }), Collected::default());
+        let mut over = counting(Frame::Rows { preceding: Some(500) });
+        let mut out = Collected::default();
         let rows: Vec<(i64, i64)> = (1..=1000).map(|time| (7, time)).collect();
         over.process(batch(&rows), &mut out).unwrap();
         assert_eq!(over.advance(Watermark(1000), &mut out).unwrap(), Progress::Done);
@@ -501,7 +514,8 @@ mod tests {
     #[test]
     fn rows_leave_a_frame_however_many_come_at_one_instant() {
         const ROWS: i64 = 10_000;
-        let (mut over, mut out) = (counting(Frame::Range { preceding: Some(10) }), Collected::default());
+        let mut over = counting(Frame::Range { preceding: Some(10) });
+        let mut out = Collected::default();
         let rows: Vec<(i64, i64)> = std::iter::once((7, 92)).chain((0..ROWS).map(|_| (7, 100))).collect();
         over.process(batch(&rows), &mut out).unwrap();
         while over.advance(Watermark(105), &mut out).unwrap() == Progress::More {}

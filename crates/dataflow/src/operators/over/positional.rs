@@ -8,7 +8,8 @@ use weir_types::graph::Positional;
 /// In which of so many parts the row of this rank is, from 1. Where they cannot be equal, the first ones have a row more.
 pub(super) fn ntile(rank: usize, rows: usize, parts: u64) -> i64 {
     let parts = usize::try_from(parts).unwrap_or(usize::MAX);
-    let (size, longer) = (rows / parts, rows % parts);
+    let size = rows / parts;
+    let longer = rows % parts;
     let part = match rank.checked_sub(longer * (size + 1)) {
         None => rank / (size + 1),
         Some(rest) => longer + rest / size.max(1),

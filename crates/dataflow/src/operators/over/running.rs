@@ -96,7 +96,8 @@ impl Running {
         stretches: &[Stretch],
         frames: &[Range<usize>],
     ) -> Result<Vec<ArrayRef>> {
-        let (input, mut table) = (Input::new(&calls.plan, columns, rows)?, GroupTable::new(&calls.plan, 0)?);
+        let input = Input::new(&calls.plan, columns, rows)?;
+        let mut table = GroupTable::new(&calls.plan, 0)?;
         let keys = stretches.iter().map(|stretch| stretch.key as usize + 1).max().unwrap_or(0);
         for (index, (results, totals)) in table.accumulators.iter_mut().zip(&mut self.totals).enumerate() {
             results.grow(frames.len());
@@ -189,7 +190,8 @@ impl Slide for Onward<'_> {
     ) -> Result<()> {
         let frames = self.frames;
         self.each(|stretch, queue: &mut Queue<T>| {
-            let (mut first, mut next) = (stretch.start, stretch.start + stretch.emitted);
+            let mut first = stretch.start;
+            let mut next = stretch.start + stretch.emitted;
             if stretch.anew {
                 (first..next).for_each(|row| queue.push(value(row), &combine));
             }
@@ -240,7 +242,8 @@ fn move_on<S>(
     (add, remove): (&impl Fn(&mut S, usize), &impl Fn(&mut S, usize)),
     mut put: impl FnMut(u32, &S) -> Result<()>,
 ) -> Result<()> {
-    let (mut first, mut next) = (stretch.start, stretch.start + stretch.emitted);
+    let mut first = stretch.start;
+    let mut next = stretch.start + stretch.emitted;
     if stretch.anew {
         (first..next).for_each(|row| add(state, row));
     }
@@ -361,11 +364,13 @@ mod tests {
                 Frame::Between { .. } => panic!("these frames end with their rows"),
             };
             let values: Vec<i64> = frame.iter().filter_map(|row| row.value).collect();
-            let (sum, count) = (values.iter().sum::<i64>(), values.len() as i64);
+            let sum = values.iter().sum::<i64>();
+            let count = values.len() as i64;
             let squares = values.iter().map(|value| value * value).sum::<i64>();
             let distinct: BTreeSet<i64> = values.iter().copied().collect();
             let some = |text: String| if values.is_empty() { String::new() } else { text };
-            let (least, most) = (values.iter().min().copied().unwrap_or(0), values.iter().max().copied().unwrap_or(0));
+            let least = values.iter().min().copied().unwrap_or(0);
+            let most = values.iter().max().copied().unwrap_or(0);
             let results = vec![
                 values.len().to_string(),
                 some(least.to_string()),
@@ -403,7 +408,9 @@ mod tests {
                 time += later;
                 Row { key: key / 8, time, id, value }
             }).collect();
-            let (mut over, mut out, mut left) = (operator(frame), Collected::default(), rows.as_slice());
+            let mut over = operator(frame);
+            let mut out = Collected::default();
+            let mut left = rows.as_slice();
             for cut in cuts.iter().cycle() {
                 let (some, rest) = left.split_at(left.len().min(*cut));
                 let Some(last) = some.last() else { break };

@@ -99,7 +99,8 @@ impl Updating {
                 fields.push(Arc::clone(field));
             }
         }
-        let (calls, reach) = (Calls::new(&aggregates, input, &fields)?, FrameBounds::of(spec.frame));
+        let calls = Calls::new(&aggregates, input, &fields)?;
+        let reach = FrameBounds::of(spec.frame);
         Ok(Self { output, range, reach, update_before, calls, positional, sorted, changing, pending: None })
     }
 
@@ -126,9 +127,11 @@ impl Updating {
     /// The results of some more rows: of as many as they fit in memory.
     fn next_results(&self, compared: &mut Compared) -> Result<Results> {
         let Compared { before, after, rows, next } = compared;
-        let (before, after) = (&*before, &*after);
+        let before = &*before;
+        let after = &*after;
         let picks = self.positional.iter().any(|(_, _, argument)| argument.is_some());
-        let (wide, lists) = (self.calls.are_wide() || picks, self.calls.make_lists());
+        let wide = self.calls.are_wide() || picks;
+        let lists = self.calls.make_lists();
         let row_bytes = if wide { self.sorted.rows.mean_row_bytes() } else { 0 };
         let bytes = |side: &Side, place: Option<usize>| {
             let values = |place: usize| if lists { side.frames[place].len() } else { 1 };
@@ -142,7 +145,8 @@ impl Updating {
             after: self.results(after, some.iter().filter_map(|(_, new)| *new))?,
             ..Results::default()
         };
-        let (mut old, mut new) = (0.., 0..);
+        let mut old = 0..;
+        let mut new = 0..;
         let places: Vec<_> =
             some.iter().map(|row| (row.0.and_then(|_| old.next()), row.1.and_then(|_| new.next()))).collect();
         let stay: Vec<(usize, usize)> = places.iter().filter_map(|(old, new)| old.zip(*new)).collect();
@@ -225,7 +229,8 @@ impl Updating {
                 })))
             }
             Positional::NthValue(number) => {
-                let (nth, mut rows) = (usize::try_from(number.get() - 1).unwrap_or(usize::MAX), Vec::new());
+                let nth = usize::try_from(number.get() - 1).unwrap_or(usize::MAX);
+                let mut rows = Vec::new();
                 let picks = framed.map(|(frame, _)| {
                     rows.push(frame.get(nth)?.row);
                     Some(rows.len() as u32 - 1)
@@ -239,7 +244,8 @@ impl Updating {
     }
 
     fn columns(&self, rows: &[u32], columns: &mut dyn Iterator<Item = usize>) -> Result<Vec<ArrayRef>> {
-        let (input, kept) = (&Input::default(), (&self.sorted.keys, &self.sorted.rows));
+        let input = &Input::default();
+        let kept = (&self.sorted.keys, &self.sorted.rows);
         let picked = Picked { plan: &self.sorted.plan, input, kept, rows };
         picked.some_columns(columns)
     }

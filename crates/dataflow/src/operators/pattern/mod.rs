@@ -120,13 +120,15 @@ impl Matches {
 
     /// Looks at some of the keys that are due, and emits what is found.
     fn fire(&mut self, limit: Limit, out: &mut dyn Collector) -> Result<Progress> {
-        let (mut found, mut gone) = (PatternMatches::new(&self.search), Vec::new());
+        let mut found = PatternMatches::new(&self.search);
+        let mut gone = Vec::new();
         while let Some(&key) = self.due.front() {
             if found.is_full() {
                 break;
             }
             let Begun { paths, expires_ms } = &mut self.begun[key as usize];
-            let (kept, before) = ((&self.sorted, self.time.as_ref()), paths.bytes());
+            let kept = (&self.sorted, self.time.as_ref());
+            let before = paths.bytes();
             let reached = self.search.go_on(kept, key, paths, limit, &mut self.scratch, &mut found)?;
             self.paths_bytes = self.paths_bytes + paths.bytes() - before;
             if reached.gone > 0 {

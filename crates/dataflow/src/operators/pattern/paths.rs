@@ -163,7 +163,8 @@ impl Rules {
         next: &mut Next,
         test: &mut impl FnMut(Path<'_>, usize) -> Result<bool>,
     ) -> Result<Option<usize>> {
-        let (mut variable, mut count) = (path.variable, path.rows - path.start());
+        let mut variable = path.variable;
+        let mut count = path.rows - path.start();
         loop {
             let rule = self.rules[variable];
             let has_room = count < rule.rows_max;
@@ -246,7 +247,8 @@ impl Rules {
     /// What is still to come depends on this: the variable, how many rows it has as far as there is a limit, and what conditions read.
     fn future(&self, path: Path<'_>, into: &mut Vec<u32>) {
         into.clear();
-        let (rule, count) = (self.rules[path.variable], path.rows - path.start());
+        let rule = self.rules[path.variable];
+        let count = path.rows - path.start();
         let counted = if rule.rows_max == u32::MAX { count.min(rule.rows_min) } else { count };
         into.extend([path.variable as u32, counted]);
         into.extend(path.ends.iter().zip(&self.matters).filter(|(_, matters)| **matters).map(|(end, _)| *end));

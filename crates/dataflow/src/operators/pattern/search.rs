@@ -76,12 +76,15 @@ pub(super) struct PatternMatches {
 
 impl PatternMatches {
     pub(super) fn new(search: &Search) -> Self {
-        let (rows, first_rows, taken) = (Vec::new(), Vec::new(), Taken::new(search.rules.len()));
+        let rows = Vec::new();
+        let first_rows = Vec::new();
+        let taken = Taken::new(search.rules.len());
         Self { rows, first_rows, taken, room: Room::default(), looked_at: 0 }
     }
 
     fn add(&mut self, rows: Rows<'_>, ends: &[u32]) {
-        let (first, length) = (self.rows.len(), ends.last().copied().unwrap_or(0) as usize);
+        let first = self.rows.len();
+        let length = ends.last().copied().unwrap_or(0) as usize;
         self.taken.push(first, ends.iter().copied());
         self.first_rows.push(rows.slot(0));
         self.rows.extend(rows.list.iter_from(rows.list.spot(rows.start)).take(length).map(|entry| entry.row));
@@ -255,7 +258,8 @@ impl Search {
             SkipTo::First(variable) => (variable, false),
             SkipTo::Last(variable) => (variable, true),
         };
-        let (start, end) = (if variable == 0 { 0 } else { ends[variable - 1] }, ends[variable]);
+        let start = if variable == 0 { 0 } else { ends[variable - 1] };
+        let end = ends[variable];
         let name = &self.takers[variable].name;
         let refused = |message: String| {
             Err(Error::new(Code::InvalidArgument, message)

@@ -38,7 +38,8 @@ impl Taken {
 
     /// The rows of a variable, or all.
     fn rows(&self, stretch: usize, variable: Option<usize>) -> Range<usize> {
-        let (start, ends) = (self.starts[stretch], &self.ends[stretch * self.variables..][..self.variables]);
+        let start = self.starts[stretch];
+        let ends = &self.ends[stretch * self.variables..][..self.variables];
         match variable {
             None => start..ends.last().copied().unwrap_or(start),
             Some(0) => start..ends[0],
@@ -87,7 +88,8 @@ pub(super) struct Values {
 impl Values {
     /// `fields` are the columns that they make.
     pub(super) fn new(values: &[PatternValue], input: &SchemaRef, fields: &[FieldRef]) -> Result<Self> {
-        let (mut singles, mut aggregates) = (Vec::new(), Vec::<(Option<usize>, Vec<usize>, Vec<_>)>::new());
+        let mut singles = Vec::new();
+        let mut aggregates = Vec::<(Option<usize>, Vec<usize>, Vec<_>)>::new();
         for (place, PatternValue { variable, of }) in values.iter().enumerate() {
             let variable = *variable;
             let mut single = |from_end, offset: u64, column| {

@@ -130,7 +130,8 @@ impl Deduplicate {
         let mut touched = std::mem::take(&mut self.touched);
         touched.begin(self.keys.slots());
         for (&row, &key) in all.iter().zip(&slots) {
-            let (lead, mut first) = (input.leads[row as usize], false);
+            let lead = input.leads[row as usize];
+            let mut first = false;
             let standing = touched.entry(key, || {
                 if self.rows.holds(key) {
                     return Standing { lead: self.plan.order.lead(self.rows.get(key)), row: None, existed: true };
@@ -161,7 +162,8 @@ impl Deduplicate {
         };
         let updates = changes.existed.contains(&true);
         if updates && self.update_before {
-            let (mut ops, mut rows) = (Vec::new(), Vec::new());
+            let mut ops = Vec::new();
+            let mut rows = Vec::new();
             for ((&row, &key), &existed) in changes.rows.iter().zip(&changes.keys).zip(&changes.existed) {
                 if existed {
                     ops.push(RowOp::UpdateBefore as u8);
@@ -190,7 +192,8 @@ impl Operator for Deduplicate {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
         check_rows(&state, &self.plan.state_tables())?;
         let input = restored(&self.plan, &state.rows, 1 + self.plan.keys.len())?;
-        let (before, all) = (self.keys.len(), (0..input.rows as u32).collect::<Vec<_>>());
+        let before = self.keys.len();
+        let all = (0..input.rows as u32).collect::<Vec<_>>();
         self.keys.lookup_or_insert(&input.hashes, &input.keys, &all, &mut self.slots)?;
         if self.keys.len() != before + input.rows {
             return Err(Error::new(Code::Corrupt, "duplicate key in the snapshot's state"));
@@ -199,7 +202,8 @@ impl Operator for Deduplicate {
             self.rows.put(key, &input.values, row)?;
         }
         if let Some(expiry) = &mut self.expiry {
-            let (written, now_ms) = (written_ms(&state.rows)?, self.clock.now_ms());
+            let written = written_ms(&state.rows)?;
+            let now_ms = self.clock.now_ms();
             for (row, &key) in self.slots.iter().enumerate() {
                 expiry.touch(&[key], written.as_ref().map_or(now_ms, |written| written[row]));
             }
@@ -217,7 +221,8 @@ impl Operator for Deduplicate {
             return Ok(Portion::All);
         }
         let keys = self.plan.keys.iter().map(|&key| Values::for_key(batch.rows.column(key)));
-        let (keys, mut hashes) = (keys.collect::<Result<Vec<_>>>()?, Vec::new());
+        let keys = keys.collect::<Result<Vec<_>>>()?;
+        let mut hashes = Vec::new();
         hash_values(&keys, batch.len(), &mut hashes);
         let kept = |row| self.keys.find(hashes[row], &keys, row).map_or(0, |key| self.rows.row_bytes(key));
         Ok(Portion::First(Room::wide().take_some((0..batch.len()).map(kept))))
@@ -252,7 +257,8 @@ impl Operator for Deduplicate {
         let keys = std::sync::Arc::new(vec![self.keys.freeze(since, memory)]);
         let rows = self.rows.freeze(memory);
         let gone = removed(&keys);
-        let (mut table, mut tombstones) = (FrozenTable::of_keys(ROWS, &keys), FrozenTable::of_keys(ROWS, &gone));
+        let mut table = FrozenTable::of_keys(ROWS, &keys);
+        let mut tombstones = FrozenTable::of_keys(ROWS, &gone);
         for (column, field) in self.plan.fields.keys.iter().enumerate() {
             let data_type = field.data_type();
             table = table.with_column(field.clone(), key_column(data_type, keys.clone(), column, |row| row)?);
@@ -262,7 +268,8 @@ impl Operator for Deduplicate {
             table = table.with_column(field.clone(), packed_column(field.data_type(), &rows, column)?);
         }
         if let Some(expiry) = &mut self.expiry {
-            let (field, written) = (written_field(), expiry.freeze(memory));
+            let field = written_field();
+            let written = expiry.freeze(memory);
             let word = word_column(field.data_type().clone(), move |row| Some(written.written_ms(row.slot)));
             table = table.with_column(field, word);
         }

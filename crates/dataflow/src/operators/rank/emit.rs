@@ -122,7 +122,8 @@ impl Rank {
 
     /// Which rows have gone, and which have come. Both lists have the same order, so that one walk finds out.
     fn exchange_rows(&mut self, input: &Input, (start, end): Places, after: &[Ranked]) {
-        let (mut old, mut new) = (start, 0);
+        let mut old = start;
+        let mut new = 0;
         let mut come = Vec::new();
         loop {
             match (self.before.get(old).filter(|_| old < end), after.get(new)) {
@@ -155,7 +156,8 @@ impl Rank {
 
     /// Whether two rows are one, or as good as that: a row may be taken back only to come again.
     fn are_same(&self, before: &Ranked, after: &Ranked) -> bool {
-        let (before, after) = (before.entry.row, after.entry.row);
+        let before = before.entry.row;
+        let after = after.entry.row;
         let rows = &self.sorted.rows;
         before == after || (self.changing.is_some() && rows.get(before).content() == rows.get(after).content())
     }

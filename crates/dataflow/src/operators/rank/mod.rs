@@ -185,7 +185,8 @@ impl Operator for Rank {
         while self.forget_old()? == Progress::More {}
         self.before.clear();
         if let Some(changing) = &mut self.changing {
-            let (ranks, places) = (self.ranks, &mut self.before);
+            let ranks = self.ranks;
+            let places = &mut self.before;
             let before = |sorted: &Sorted, key| ranks.add(sorted, &input, key, places);
             changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), before)?;
             let touched: Vec<(u32, Places)> = changing.touched().copied().collect();

@@ -78,7 +78,8 @@ impl Ranks {
         input: &Input,
         entries: impl Iterator<Item = Entry>,
     ) -> impl Iterator<Item = Ranked> {
-        let (mut last, mut rank) = (None, 0);
+        let mut last = None;
+        let mut rank = 0;
         (1..).zip(entries).map(move |(place, entry)| {
             if last.is_none_or(|last| sorted.compare(input, last, entry) != Ordering::Equal) {
                 rank = if self.function == RankFunction::DenseRank { rank + 1 } else { place };

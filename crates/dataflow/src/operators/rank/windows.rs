@@ -43,7 +43,9 @@ impl Windows {
             DataType::Timestamp(TimeUnit::Nanosecond, _) => 1_000_000,
             other => return Err(Error::invalid(format!("the window end must be a timestamp, not {other}"))),
         };
-        let (open, fired, emitting) = (BTreeMap::new(), VecDeque::new(), Vec::new());
+        let open = BTreeMap::new();
+        let fired = VecDeque::new();
+        let emitting = Vec::new();
         Ok(Self { key, per_ms, open, fired, emitting, fired_until: Horizon::new(range), late_rows: 0 })
     }
 
@@ -86,7 +88,8 @@ impl Rank {
             windows.fired.extend(entry.remove());
         }
         windows.fired_until.advance(watermark.0);
-        let (nothing, mut ranked) = (Input::default(), Vec::new());
+        let nothing = Input::default();
+        let mut ranked = Vec::new();
         while !self.emitted.is_full()
             && let Some(key) = windows.fired.pop_front()
         {

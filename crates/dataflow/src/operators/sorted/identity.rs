@@ -38,7 +38,9 @@ impl Identity {
             let forms: Vec<_> = columns.iter().map(|&column| plan.value_forms[column]).collect();
             (columns, Layout::new(&forms))
         });
-        let (hashes, next, previous) = (Vec::new(), Vec::new(), Vec::new());
+        let hashes = Vec::new();
+        let next = Vec::new();
+        let previous = Vec::new();
         Self {
             columns,
             index: HashTable::new(),
@@ -174,7 +176,8 @@ impl Identity {
 
     fn unlink(&mut self, slot: u32) {
         let Self { index, hashes, next, previous, .. } = self;
-        let (before, behind) = (previous[slot as usize], next[slot as usize]);
+        let before = previous[slot as usize];
+        let behind = next[slot as usize];
         if before != NONE {
             next[before as usize] = behind;
         } else if let Ok(mut entry) = index.find_entry(hashes[slot as usize], |&first| first == slot) {
@@ -236,7 +239,8 @@ mod tests {
             (vec![2, 0, 5], vec![4, 3, 1]),
             (vec![1, 0, 2, 5, 4, 3], vec![]),
         ] {
-            let (keys, mut rows) = (KeyTable::new(&[], 0), RowTable::new(&[], &[Form::Word]));
+            let keys = KeyTable::new(&[], 0);
+            let mut rows = RowTable::new(&[], &[Form::Word]);
             let mut identity = Identity::new(&plan, None);
             for row in 0..6 {
                 let slot = rows.insert(0, &values, row).unwrap();

@@ -236,7 +236,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_list_is_as_a_sorted_vector(steps in prop::collection::vec((0u64..3000, any::<u8>()), 0..6000)) {
-            let (mut list, mut model) = (List::default(), Vec::new());
+            let mut list = List::default();
+            let mut model = Vec::new();
             for (number, (lead, what)) in steps.into_iter().enumerate() {
                 let spot = list.find(|entry| entry.lead <= lead);
                 let at = model.partition_point(|entry: &Entry| entry.lead <= lead);

@@ -61,10 +61,12 @@ impl Input {
     /// # Errors
     /// `INTERNAL` if a row is of another key range.
     pub(crate) fn new(plan: &RowPlan, batch: &Batch, range: KeyRange) -> Result<Self> {
-        let (columns, rows) = (batch.rows.columns(), batch.len());
+        let columns = batch.rows.columns();
+        let rows = batch.len();
         let keys = plan.keys.iter().map(|&key| Values::for_key(&columns[key])).collect::<Result<Vec<_>>>()?;
         let values = plan.values.iter().map(|&value| Values::new(&columns[value])).collect::<Result<Vec<_>>>()?;
-        let (mut hashes, mut leads) = (Vec::new(), Vec::new());
+        let mut hashes = Vec::new();
+        let mut leads = Vec::new();
         hash_values(&keys, rows, &mut hashes);
         check_range(range, &hashes)?;
         plan.order.leads(&values, rows, &mut leads);
@@ -74,7 +76,8 @@ impl Input {
 
 /// Refuses rows that another subtask owns.
 pub(crate) fn check_range(range: KeyRange, hashes: &[u64]) -> Result<()> {
-    let (start, end) = (range.start(), range.end());
+    let start = range.start();
+    let end = range.end();
     // Without a branch per row, so that it vectorises.
     let strays = hashes.iter().filter(|&&hash| hash < start || hash > end).count();
     if strays == 0 {

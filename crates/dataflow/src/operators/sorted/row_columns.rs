@@ -60,7 +60,8 @@ impl<K: Kept> Picked<'_, K> {
 
     /// Some of them.
     pub(crate) fn some_columns(&self, columns: impl IntoIterator<Item = usize>) -> Result<Vec<ArrayRef>> {
-        let (mut kept, mut picks) = (Vec::new(), Vec::with_capacity(self.rows.len()));
+        let mut kept = Vec::new();
+        let mut picks = Vec::with_capacity(self.rows.len());
         picks.extend(self.rows.iter().map(|&row| match row.checked_sub(FRESH) {
             Some(row) => (0, row as usize),
             None => {
@@ -69,7 +70,8 @@ impl<K: Kept> Picked<'_, K> {
             }
         }));
         // Each row is looked up once, whatever number of columns is read of it.
-        let (found_kept, found_all) = (OnceCell::new(), OnceCell::new());
+        let found_kept = OnceCell::new();
+        let found_all = OnceCell::new();
         let column = |column: usize| match self.as_it_came(column).filter(|_| kept.len() < self.rows.len()) {
             Some(fresh) => {
                 let kept = self.column((&kept, &found_kept), column)?;

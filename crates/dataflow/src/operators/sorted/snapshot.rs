@@ -31,7 +31,8 @@ impl Sorted {
         mut show: impl FnMut(&Self, &Input, u32, usize),
     ) -> Result<()> {
         check_rows(state, &self.plan.state_tables())?;
-        let (first, batch) = (1 + self.plan.keys.len(), &state.rows);
+        let first = 1 + self.plan.keys.len();
+        let batch = &state.rows;
         let input = restored(&self.plan, batch, first + 1)?;
         let written = written_ms(batch)?;
         let Data::Words(numbers) = Values::new(batch.column(first))?.data else {
@@ -61,7 +62,8 @@ impl Sorted {
 
     /// Puts the rows of keys in order, once all are back, and answers these keys.
     pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
-        let (keys, nothing) = (std::mem::take(&mut self.restored), Input::default());
+        let keys = std::mem::take(&mut self.restored);
+        let nothing = Input::default();
         for &key in &keys {
             let mut list = std::mem::take(&mut self.lists[key as usize]);
             list.sort(|a, b| self.compare_with_age(&nothing, *a, *b));
@@ -86,10 +88,12 @@ pub(crate) fn written_ms(batch: &RecordBatch) -> Result<Option<ScalarBuffer<i64>
 /// # Errors
 /// `CORRUPT` if keys do not have the hashes that are stored with them.
 pub(crate) fn restored(plan: &RowPlan, batch: &RecordBatch, first: usize) -> Result<Input> {
-    let (columns, rows) = (batch.columns(), batch.num_rows());
+    let columns = batch.columns();
+    let rows = batch.num_rows();
     let keys = columns[1..=plan.keys.len()].iter().map(Values::for_key).collect::<Result<Vec<_>>>()?;
     let values = columns[first..first + plan.values.len()].iter().map(Values::new).collect::<Result<Vec<_>>>()?;
-    let (mut hashes, mut leads) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut leads = Vec::new();
     hash_values(&keys, rows, &mut hashes);
     if batch.column(0).as_primitive::<UInt64Type>().values().as_ref() != hashes.as_slice() {
         return Err(Error::new(Code::Corrupt, "keys in the snapshot's state do not match their stored hashes"));

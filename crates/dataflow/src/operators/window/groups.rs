@@ -16,7 +16,9 @@ impl Groups {
     /// Groups rows by the slices of their times; neighbours mostly fall into the same one.
     pub(crate) fn fill(&mut self, timeline: &Timeline, times: &[i64]) {
         self.by_start.clear();
-        let (mut current, mut start, mut end) = (0, 0, 0);
+        let mut current = 0;
+        let mut start = 0;
+        let mut end = 0;
         for (row, &time) in times.iter().enumerate() {
             if time < start || time >= end {
                 start = timeline.slice_of(time);

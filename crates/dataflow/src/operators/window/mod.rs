@@ -230,7 +230,8 @@ impl WindowAggregate {
         let Some((&first, _)) = self.slices.first_key_value() else { return Ok(None) };
         let start = self.timeline.start_of(end);
         let mut starts = self.slices.range(start..end).map(|(&start, _)| start);
-        let (lone, more) = (starts.next(), starts.next());
+        let lone = starts.next();
+        let more = starts.next();
         drop(starts);
         let grows_on = self.timeline.grows() && self.timeline.last_end(first) > end;
         let lone = lone.filter(|&slice| more.is_none() && self.timeline.last_end(slice) <= end);
@@ -251,7 +252,8 @@ impl WindowAggregate {
         self.fired_until.advance(end - 1);
         let next = self.next_end().map_or(i64::MAX, |end| self.timeline.start_of(end));
         self.premerged.forget_before(next);
-        let (bytes, grows_on) = (slice.bytes(), grows_on && left.is_none());
+        let bytes = slice.bytes();
+        let grows_on = grows_on && left.is_none();
         let fired = FiredWindow { window: (start, end), slice, left, emitted: 0, bytes, grows_on };
         let rows = fired.rows();
         if rows > 0 {
@@ -288,7 +290,8 @@ impl WindowAggregate {
 
     /// Emits up to a batch of rows of fired windows.
     fn emit(&mut self, out: &mut dyn Collector) -> Result<()> {
-        let (mut parts, mut windows) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut windows = Vec::new();
         let mut room = Room::new(self.batch_rows);
         for fired in &mut self.fired {
             let from = fired.emitted;
@@ -381,7 +384,8 @@ impl Operator for WindowAggregate {
         let now_ms = if self.window.by_clock() { self.clock.now_ms().max(open_ms) } else { 0 };
         let times = self.window.times(columns, batch.len(), now_ms)?;
         let input = Input::new(&self.plan, columns, batch.rows.num_rows())?;
-        let (start, end) = (self.range.start(), self.range.end());
+        let start = self.range.start();
+        let end = self.range.end();
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {
@@ -406,7 +410,8 @@ impl Operator for WindowAggregate {
             if rows.is_empty() {
                 continue;
             }
-            let (next, fired) = (self.timeline.next_end(*start, passed), self.fired_until.least_ms());
+            let next = self.timeline.next_end(*start, passed);
+            let fired = self.fired_until.least_ms();
             if next > self.timeline.next_end(*start, fired) {
                 self.hold((next, *start), &input, rows)?;
                 continue;

@@ -32,12 +32,14 @@ impl WindowPlan {
         if let Some((_, time)) = time
             && !matches!(time.data_type(), DataType::Timestamp(_, _))
         {
-            let (name, found) = (time.name(), time.data_type());
+            let name = time.name();
+            let found = time.data_type();
             return Err(Error::invalid(format!("event time column \"{name}\" is of type {found}, not a timestamp")));
         }
         for out in &output.fields()[spec.keys.len() + spec.aggregates.len()..] {
             if !matches!(out.data_type(), DataType::Timestamp(_, _)) {
-                let (name, found) = (out.name(), out.data_type());
+                let name = out.name();
+                let found = out.data_type();
                 return Err(Error::invalid(format!("window column \"{name}\" is of type {found}, not a timestamp")));
             }
         }

@@ -38,7 +38,8 @@ pub(super) struct Slices<'a> {
 impl Premerged {
     pub(super) fn new(timeline: &Timeline) -> Self {
         let slice = timeline.slice_size();
-        let (mut levels, mut block) = (Vec::new(), slice * FAN_IN);
+        let mut levels = Vec::new();
+        let mut block = slice * FAN_IN;
         while !timeline.grows() && block * BLOCKS_MIN <= timeline.window_size() {
             levels.push(BTreeMap::new());
             block *= FAN_IN;
@@ -67,7 +68,8 @@ impl Premerged {
         (mut next, end): (i64, i64),
         table: &mut GroupTable,
     ) -> Result<usize> {
-        let (tables, mut bytes) = (of.tables, 0);
+        let tables = of.tables;
+        let mut bytes = 0;
         'slices: while let Some((&slice, own)) = tables.range(next..end).next() {
             for level in (0..levels).rev() {
                 let (start, until) = self.block_of(level, slice);

@@ -195,7 +195,8 @@ impl SessionAggregate {
         // A row joins two sessions at most: one between them would be shorter than a gap.
         let start = self.sessions.get(found).start;
         if time < start {
-            let (mut first, before) = (time, self.earlier_until(key, time));
+            let mut first = time;
+            let before = self.earlier_until(key, time);
             if before != NONE && self.sessions.get(before).end >= time {
                 self.fold(input)?;
                 self.table.absorb(&self.plan, before, found, &mut self.scratch)?;
@@ -265,7 +266,9 @@ impl SessionAggregate {
 
     /// Fires the sessions whose end is at `until` or before it, a batch of rows at most.
     fn fire_until(&mut self, until: i64, out: &mut dyn Collector) -> Result<Progress> {
-        let (mut fired, mut room, narrow) = (Vec::new(), Room::new(self.batch_rows), self.table.is_narrow());
+        let mut fired = Vec::new();
+        let mut room = Room::new(self.batch_rows);
+        let narrow = self.table.is_narrow();
         while let Some(&Reverse((time, slot))) = self.timers.peek()
             && time <= until
             && !room.is_full()
@@ -360,7 +363,8 @@ impl Operator for SessionAggregate {
         let now_ms = if self.window.by_clock() { self.clock.now_ms().max(self.fired_until.least_ms()) } else { 0 };
         let times = self.window.times(columns, batch.len(), now_ms)?;
         let input = Input::new(&self.plan, columns, batch.len())?;
-        let (start, end) = (self.range.start(), self.range.end());
+        let start = self.range.start();
+        let end = self.range.end();
         // Without a branch per row, so that it vectorises.
         let strays = input.hashes.iter().filter(|&&hash| hash < start || hash > end).count();
         if strays > 0 {

@@ -65,7 +65,8 @@ impl WindowAggregate {
         if !self.fired.is_empty() {
             return Err(Error::internal("a barrier arrived while windows were being emitted"));
         }
-        let (plan, mut tables) = (&self.plan, Vec::new());
+        let plan = &self.plan;
+        let mut tables = Vec::new();
         if let Some(&live_from) = self.slices.keys().next() {
             let starts = Arc::new(self.slices.keys().copied().collect::<Vec<i64>>());
             let slices = (vec![(self.slice_field.clone(), starts)], self.slices.values_mut().collect());
@@ -76,7 +77,8 @@ impl WindowAggregate {
         let held = self.held.slices_mut();
         if !held.is_empty() {
             let places = |pick: fn(&(i64, i64)) -> i64| Arc::new(held.keys().map(pick).collect::<Vec<i64>>());
-            let (ends, starts) = (places(|place| place.0), places(|place| place.1));
+            let ends = places(|place| place.0);
+            let starts = places(|place| place.1);
             let instants = vec![(self.slice_field.clone(), starts), (first_end_field(), ends)];
             // They are few, and written whole.
             tables.extend(freeze_slices(plan, true, (instants, held.values_mut().collect()), Since::Start, memory)?);

@@ -140,7 +140,8 @@ impl OperatorChain {
             };
             match uid {
                 Some(uid) => {
-                    let (uid, memory) = (uid.clone(), Some(Arc::clone(snapshots)));
+                    let uid = uid.clone();
+                    let memory = Some(Arc::clone(snapshots));
                     let splits = Vec::new();
                     frozen.push(FrozenOperator { uid, watermark, released, state, prepared, splits, memory });
                 }

@@ -220,7 +220,8 @@ proptest! {
             let mut now = 0;
             let (mut outputs, mut receivers) = outputs(&hash(), parallelism as usize, small(batch_rows));
             let mut expected: Vec<Vec<(i64, i64, u8)>> = vec![Vec::new(); parallelism as usize];
-            let (mut serial, mut barriers) = (0i64, 0u64);
+            let mut serial = 0i64;
+            let mut barriers = 0u64;
             let mut latest = Vec::new();
             for emitted in &script {
                 match emitted {
@@ -251,7 +252,8 @@ proptest! {
             for (receiver, expected) in receivers.iter_mut().zip(&expected) {
                 let elements = drain(receiver);
                 let mut got = Vec::new();
-                let (mut watermark, mut seen_barriers) = (0, 0);
+                let mut watermark = 0;
+                let mut seen_barriers = 0;
                 for element in &elements {
                     match element {
                         Element::Batch(batch) => {

@@ -105,7 +105,8 @@ fn the_end_of_a_snapshot_wakes_its_writers_and_is_confirmed_when_the_last_has_le
 #[test]
 fn a_writer_that_is_given_up_waits_no_longer_and_the_others_go_on() {
     let grants = SnapshotGrants::new();
-    let (one, other) = (grants.begin(&subtask(), &barrier(1)).unwrap(), grants.begin(&subtask(), &barrier(1)).unwrap());
+    let one = grants.begin(&subtask(), &barrier(1)).unwrap();
+    let other = grants.begin(&subtask(), &barrier(1)).unwrap();
     let drawing = draw_and_wait(&one, 7);
     one.give_up();
     assert_eq!(drawing.join().unwrap().unwrap_err().code, Code::Cancelled);

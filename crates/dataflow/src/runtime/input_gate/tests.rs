@@ -136,7 +136,8 @@ fn an_idle_input_does_not_hold_event_time_back() {
 #[test]
 fn an_input_that_wakes_before_its_first_watermark_holds_event_time_back_again() {
     for woken_by in [Element::Watermark(Watermark::MIN), Element::Batch(batch(&[(7, 0)]))] {
-        let (mut above, mut below) = (Scenario::new(1), Scenario::new(2));
+        let mut above = Scenario::new(1);
+        let mut below = Scenario::new(2);
         assert_eq!(above.feed(0, Element::Idle), ["idle"]);
         assert_eq!(below.feed(0, Element::Idle), NOTHING);
         assert_eq!(below.watermark(1, Watermark(10)), ["watermark 10"]);

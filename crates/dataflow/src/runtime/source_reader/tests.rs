@@ -171,7 +171,8 @@ impl Scenario {
 
     /// A split comes.
     fn add(&mut self, split: &str, are_held: bool) -> Vec<String> {
-        let (now, position) = (self.start, at_start(split).joining());
+        let now = self.start;
+        let position = at_start(split).joining();
         self.offsets.extend((!are_held).then_some(0));
         self.reader.add(vec![position], are_held, now, &mut self.work).unwrap();
         self.seen()

@@ -162,7 +162,8 @@ impl Disk {
     /// For how many of the first rows of an input, which have these hashes, the operator has what it needs. If that is not for all of
     /// them and it is `allowed`, the others are fetched, and the answer is none.
     pub(super) fn fetch(&mut self, share: &Share, input: usize, hashes: &[u64], allowed: bool) -> usize {
-        let (mut ready, mut missing) = (hashes.len(), vec![Vec::new(); self.tables.len()]);
+        let mut ready = hashes.len();
+        let mut missing = vec![Vec::new(); self.tables.len()];
         for (place, (tables, missing)) in self.tables.iter_mut().zip(&mut missing).enumerate() {
             if place == input && tables.layout().appends {
                 continue;

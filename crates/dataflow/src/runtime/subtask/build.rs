@@ -205,11 +205,13 @@ impl<'a> Builder<'a> {
                     name: format!("{}-{}-{}", self.plan.id.job, operator.id, self.plan.id.index),
                     warnings: self.lookup_warnings.clone(),
                 })?;
-                let (output, rows) = (Arc::clone(&operator.schema), BatchLimits::default().rows);
+                let output = Arc::clone(&operator.schema);
+                let rows = BatchLimits::default().rows;
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
             }
             OperatorSpec::Unnest(spec) => {
-                let (output, rows) = (Arc::clone(&operator.schema), BatchLimits::default().rows);
+                let output = Arc::clone(&operator.schema);
+                let rows = BatchLimits::default().rows;
                 Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows)))
             }
             OperatorSpec::Sink(spec) => Stage::Sink(self.factory.sink(SinkContext {
@@ -256,7 +258,8 @@ impl<'a> Builder<'a> {
     /// The node of an operator that keeps state by key, with that state.
     async fn keyed_node(&self, operator: &Operator, make: Make) -> Result<Node> {
         let node = |stage| Node::new(&operator.name, operator.uid.clone(), Stage::Operator(stage), self.memory);
-        let (first, mut stored) = (make().map_err(|error| named(&operator.name, error))?, self.stored(operator).await?);
+        let first = make().map_err(|error| named(&operator.name, error))?;
+        let mut stored = self.stored(operator).await?;
         let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
             None => node(first),
             Some(space) => {
@@ -289,7 +292,8 @@ impl<'a> Builder<'a> {
         if parts.is_empty() {
             return Ok(None);
         }
-        let (directory, roots) = (restore.directory.clone(), Arc::clone(&self.plan.roots));
+        let directory = restore.directory.clone();
+        let roots = Arc::clone(&self.plan.roots);
         let checking = tokio::task::spawn_blocking(move || check_roots(&directory, &roots).map(|()| directory));
         let directory = checking.await.unwrap_or_else(|error| Err(cut_short(&error)))?;
         Ok(Some(StoredState { directory, uid, parts, range: self.plan.key_range }))
@@ -306,7 +310,8 @@ impl<'a> Builder<'a> {
         };
         let started = Instant::now();
         let (sender, mut batches) = mpsc::channel(1);
-        let (copies, memory) = (Arc::clone(self.copies), node.memory());
+        let copies = Arc::clone(self.copies);
+        let memory = node.memory();
         let reading = tokio::task::spawn_blocking(move || {
             // Nobody takes what is left of the state of a subtask that has failed or was cancelled.
             let take = |rows| sender.blocking_send(rows).is_ok();

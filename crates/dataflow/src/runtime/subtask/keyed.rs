@@ -32,11 +32,14 @@ pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clo
     let rows = BatchLimits::default().rows;
     let uid = operator.uid.as_deref().unwrap_or_default();
     let ttl = |ttl_ms| StateTtl { ttl_ms, clock: clock.clone() };
-    let (input, output) = (|input| input_schema(graph, operator, input).cloned(), Arc::clone(&operator.schema));
+    let input = |input| input_schema(graph, operator, input).cloned();
+    let output = Arc::clone(&operator.schema);
     let output = move || Arc::clone(&output);
     Ok(Some(match &operator.spec {
         OperatorSpec::WindowAggregate(spec) => {
-            let (spec, input, clock) = (spec.clone(), input(0)?, clock.clone());
+            let spec = spec.clone();
+            let input = input(0)?;
+            let clock = clock.clone();
             match spec.window {
                 WindowSpec::Session { .. } => boxed(move || {
                     Ok(SessionAggregate::new(&spec, &input, output(), range, rows)?.with_clock(clock.clone()))
@@ -50,23 +53,31 @@ pub fn maker(graph: &JobGraph, operator: &Operator, range: KeyRange, clock: &Clo
         OperatorSpec::GroupAggregate(spec) => {
             // Event time says when groups of windows go.
             let ttl = ttl(graph.options.state_ttl_ms(uid).filter(|_| spec.window_end.is_none()));
-            let (spec, input) = (spec.clone(), input(0)?);
+            let spec = spec.clone();
+            let input = input(0)?;
             boxed(move || GroupAggregate::new(&spec, &input, output(), range)?.with_ttl(&ttl))
         }
         OperatorSpec::Rank(spec) => {
-            let (spec, input, ttl) = (spec.clone(), input(0)?, ttl(graph.options.state_ttl_ms(uid)));
+            let spec = spec.clone();
+            let input = input(0)?;
+            let ttl = ttl(graph.options.state_ttl_ms(uid));
             Box::new(move || rank::build(&spec, &input, output(), range, &ttl))
         }
         OperatorSpec::Over(spec) => {
-            let (spec, input, ttl) = (spec.clone(), input(0)?, ttl(graph.options.state_ttl_ms(uid)));
+            let spec = spec.clone();
+            let input = input(0)?;
+            let ttl = ttl(graph.options.state_ttl_ms(uid));
             Box::new(move || over::build(&spec, &input, output(), range, &ttl))
         }
         OperatorSpec::Pattern(spec) => {
-            let (spec, input) = (spec.clone(), input(0)?);
+            let spec = spec.clone();
+            let input = input(0)?;
             boxed(move || Matches::new(&spec, &input, output(), range))
         }
         OperatorSpec::Join(spec) => {
-            let (spec, inputs, ttls) = (spec.clone(), [input(0)?, input(1)?], graph.options.join_ttls_ms(uid).map(ttl));
+            let spec = spec.clone();
+            let inputs = [input(0)?, input(1)?];
+            let ttls = graph.options.join_ttls_ms(uid).map(ttl);
             boxed(move || Join::new(&spec, inputs.each_ref(), output(), range)?.with_ttl(&ttls))
         }
         OperatorSpec::Source(_)

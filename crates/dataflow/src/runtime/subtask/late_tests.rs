@@ -42,7 +42,8 @@ fn count() -> AggregateSpec {
 }
 
 fn operator(spec: OperatorSpec, fields: Vec<Field>) -> Operator {
-    let (id, uid) = (OperatorId(2), Some("judge".to_owned()));
+    let id = OperatorId(2);
+    let uid = Some("judge".to_owned());
     Operator { id, uid, name: "Judge".to_owned(), spec, schema: Arc::new(Schema::new(fields)), parallelism_max: None }
 }
 
@@ -104,7 +105,9 @@ fn job(judge: &Operator, splits: usize, parallelism: u32, positions: Option<&[Sp
     }
     if matches!(judge.spec, OperatorSpec::WindowAggregate(_)) {
         operators.push(sink(4, "late"));
-        let (from, to, exchange) = (OperatorId(2), OperatorId(4), Exchange::Chained);
+        let from = OperatorId(2);
+        let to = OperatorId(4);
+        let exchange = Exchange::Chained;
         edges.push(Edge { from, output: Output::Late, to, input: 0, exchange });
     }
     let mut graph = graph(operators, edges, parallelism);
@@ -282,7 +285,8 @@ proptest! {
         prop_assert_eq!(run(&hop, &splits, &way), counted(&splits, windows_by(12, 4)));
         let cumulate = windows(WindowSpec::Cumulate { size_ms: 12, step_ms: 4, offset_ms: 0 });
         let grown = |ts: i64| {
-            let (start, step) = (ts.div_euclid(12) * 12, ts.div_euclid(4) * 4);
+            let start = ts.div_euclid(12) * 12;
+            let step = ts.div_euclid(4) * 4;
             (step + 4..=start + 12).step_by(4).map(|end| (start, end)).collect::<Vec<_>>()
         };
         prop_assert_eq!(run(&cumulate, &splits, &way), counted(&splits, grown));
@@ -303,7 +307,9 @@ proptest! {
     #[test]
     fn sessions_judge_rows_by_those_before_them(splits in rows_of(1..2), way in way()) {
         const GAP: i64 = 5;
-        let (mut open, mut closed, mut late) = (Vec::<(i64, i64, i64, i64)>::new(), Table::new(), Table::new());
+        let mut open = Vec::<(i64, i64, i64, i64)>::new();
+        let mut closed = Table::new();
+        let mut late = Table::new();
         let close = |session: (i64, i64, i64, i64), closed: &mut Table| {
             let (key, start, end, count) = session;
             *closed.entry(vec![key, count, start, end]).or_default() += 1;
@@ -333,7 +339,8 @@ proptest! {
         splits in rows_of(2..4), ways in (way(), way()), left in any::<bool>(),
     ) {
         let join = interval_join(if left { JoinKind::Left } else { JoinKind::Inner });
-        let (first, second) = (Way { restored: None, ..ways.0 }, Way { restored: None, ..ways.1 });
+        let first = Way { restored: None, ..ways.0 };
+        let second = Way { restored: None, ..ways.1 };
         prop_assert_eq!(run(&join, &splits, &first), run(&join, &splits, &second));
     }
 }

@@ -102,7 +102,9 @@ impl Snapshots {
         events: mpsc::Sender<SubtaskEvent>,
         incremental: bool,
     ) -> Self {
-        let (lineage, running, aborts) = (Lineage::default(), FuturesUnordered::new(), Vec::new());
+        let lineage = Lineage::default();
+        let running = FuturesUnordered::new();
+        let aborts = Vec::new();
         let copies = LocalCopies::none();
         let roots = Arc::default();
         let damage = SpillDamage::default();
@@ -347,7 +349,8 @@ impl SnapshotPart {
             });
             return Ok((files.await?, Runs::default()));
         };
-        let (prefix, base) = (shared_path(&self.barrier.snapshot, &prefix), Arc::clone(base));
+        let prefix = shared_path(&self.barrier.snapshot, &prefix);
+        let base = Arc::clone(base);
         let increment = draft.write(move |store, wanted| {
             let nothing = Runs::default();
             let base = base.get(place).unwrap_or(&nothing);
@@ -412,8 +415,12 @@ impl Draft {
         &self,
         write: impl FnOnce(&dyn SnapshotStore, &dyn Fn() -> bool) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (directory, roots, written) = (self.directory.clone(), Arc::clone(&self.roots), Arc::clone(&self.written));
-        let (writer, copies, barrier) = (Arc::clone(&self.writer), Arc::clone(&self.copies), self.barrier);
+        let directory = self.directory.clone();
+        let roots = Arc::clone(&self.roots);
+        let written = Arc::clone(&self.written);
+        let writer = Arc::clone(&self.writer);
+        let copies = Arc::clone(&self.copies);
+        let barrier = self.barrier;
         let writing = self.files.spawn_blocking(move || {
             weir_state::store::check_roots(&directory, &roots)?;
             let store = Budgeted::new(copies.keeping(&directory, barrier, open_store(&directory)?), writer);
@@ -449,7 +456,8 @@ impl Drop for Draft {
         if files.is_empty() {
             return;
         }
-        let (snapshot, directory) = (self.snapshot.clone(), std::mem::take(&mut self.directory));
+        let snapshot = self.snapshot.clone();
+        let directory = std::mem::take(&mut self.directory);
         let writer = Arc::clone(&self.writer);
         self.files.spawn_blocking(move || {
             let _until_deleted = writer;

@@ -318,7 +318,9 @@ fn a_slot_that_takes_no_state_in_keeps_no_other_from_being_restored() {
     }
     let runtime =
         || tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build().unwrap();
-    let (files, slots, memory) = (runtime(), [runtime(), runtime()], MemoryBudget::unlimited());
+    let files = runtime();
+    let slots = [runtime(), runtime()];
+    let memory = MemoryBudget::unlimited();
     let mut stuck = Box::pin(build_windows(&larger, files.handle(), &memory));
     assert!(slots[0].block_on(async { stuck.as_mut().now_or_never() }).is_none(), "its state is being read");
     let other = build_windows(&deployment, files.handle(), &memory);

@@ -23,8 +23,10 @@ proptest! {
         keys in prop_oneof![Just(vec![]), Just(vec![NAME]), Just(vec![NAME, CITY])],
     ) {
         let spec = with_lists(&keys);
-        let (mut single, mut expected) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
-        let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+        let mut single = Subtasks::new(spec.clone(), 1);
+        let mut expected = Folded::new(&spec);
+        let mut subtasks = Subtasks::new(spec.clone(), 1);
+        let mut folded = Folded::new(&spec);
         for (changes, then) in batches {
             let changes: Vec<(u8, Row)> =
                 changes.into_iter().map(|(op, row)| (op, rows[row % rows.len()].clone())).collect();
@@ -43,7 +45,8 @@ proptest! {
 #[test]
 fn an_update_whose_old_version_is_not_known_brings_the_new_one() {
     let spec = with_lists(&[NAME]);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     for int in 1..4 {
         let update = [(RowOp::UpdateBefore as u8, plain("a", int)), (RowOp::UpdateAfter as u8, plain("a", int + 1))];
         subtasks.process(&update, &mut folded);
@@ -55,7 +58,8 @@ fn an_update_whose_old_version_is_not_known_brings_the_new_one() {
 #[test]
 fn values_go_with_their_group_even_if_they_were_never_taken_back() {
     let spec = spec(&[NAME], true, true);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     subtasks.process(&[(RowOp::Insert as u8, plain("a", 1))], &mut folded);
     subtasks.process(&[(RowOp::Delete as u8, plain("a", 7))], &mut folded);
     assert_eq!(folded.rows, BTreeMap::new());
@@ -67,7 +71,8 @@ fn values_go_with_their_group_even_if_they_were_never_taken_back() {
 #[test]
 fn values_without_a_group_are_passed_over_in_snapshots_of_earlier_versions() {
     let spec = spec(&[NAME], true, true);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     subtasks.process(&[(RowOp::Insert as u8, plain("a", 1))], &mut folded);
     let store = subtasks.snapshots.store();
     let tables = subtasks.list[0].freeze(Since::Start, &uncounted()).unwrap().tables;

@@ -143,7 +143,8 @@ struct Folded {
 
 impl Folded {
     fn new(spec: &GroupAggregateSpec) -> Self {
-        let (keys, update_before) = (spec.keys.len(), spec.update_before);
+        let keys = spec.keys.len();
+        let update_before = spec.update_before;
         Self { keys, update_before, rows: BTreeMap::new(), taken: None, emitted: BTreeSet::new() }
     }
 
@@ -300,7 +301,8 @@ fn passed_through(operator: &mut dyn Operator, batch: Batch) -> Batch {
 
 /// Variance or deviation of whole numbers by definition, out of the distances between all of them.
 fn spread(ints: &[i32], sample: bool, root: bool) -> String {
-    let (count, less) = (ints.len() as i128, i128::from(sample));
+    let count = ints.len() as i128;
+    let less = i128::from(sample);
     if count <= less {
         return "NULL".to_owned();
     }
@@ -346,7 +348,8 @@ fn aggregate(spec: &AggregateSpec, rows: &[&Row]) -> String {
         (Sum, Some(DEC)) => some(!decs.is_empty(), decimal_text(decs.iter().sum(), 2)),
         (Avg, Some(DEC)) if decs.is_empty() => "NULL".to_owned(),
         (Avg, Some(DEC)) => {
-            let (sum, count) = (decs.iter().sum::<i128>() * 10_000, decs.len() as i128);
+            let sum = decs.iter().sum::<i128>() * 10_000;
+            let count = decs.len() as i128;
             // Halves are rounded away from zero.
             decimal_text((2 * sum + sum.signum() * count) / (2 * count), 6)
         }
@@ -430,8 +433,10 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 fn check(spec: GroupAggregateSpec, events: &[Event]) {
-    let (keys, retracting) = (&spec.keys, spec.retracting);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 2), Folded::new(&spec));
+    let keys = &spec.keys;
+    let retracting = spec.retracting;
+    let mut subtasks = Subtasks::new(spec.clone(), 2);
+    let mut folded = Folded::new(&spec);
     let mut live: Vec<Row> = Vec::new();
     if keys.is_empty() {
         subtasks = Subtasks::new(spec.clone(), 1);
@@ -498,7 +503,8 @@ proptest! {
     #[test]
     fn any_split_into_batches_gives_the_same_result(rows in prop::collection::vec(row(), 1..60), cut in 1usize..60) {
         let spec = spec(&[NAME], true, true);
-        let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+        let mut subtasks = Subtasks::new(spec.clone(), 1);
+        let mut folded = Folded::new(&spec);
         let changes: Vec<(u8, Row)> = rows.iter().map(|row| (RowOp::Insert as u8, row.clone())).collect();
         changes.chunks(cut).for_each(|batch| subtasks.process(batch, &mut folded));
         prop_assert_eq!(&folded.rows, &expected(&spec, &rows));
@@ -532,7 +538,8 @@ fn distinct_names(retracting: bool) -> GroupAggregateSpec {
 #[test]
 fn without_aggregates_a_key_is_emitted_when_it_comes_and_when_its_last_row_goes() {
     let spec = distinct_names(true);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     let insert = |row| (RowOp::Insert as u8, row);
     subtasks.process(&[insert(plain("a", 1)), insert(plain("a", 2)), insert(plain("b", 1))], &mut folded);
     assert_eq!(folded.rows.len(), 2);
@@ -555,7 +562,8 @@ fn the_first_the_last_and_all_values_are_those_that_are_left() {
         window_end: None,
         combined: false,
     };
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     let rows = |op: RowOp, ints: &[Option<i32>]| -> Vec<(u8, Row)> {
         ints.iter().map(|int| (op as u8, Row { int: *int, ..plain("a", 0) })).collect()
     };
@@ -577,7 +585,8 @@ fn the_first_the_last_and_all_values_are_those_that_are_left() {
 #[test]
 fn a_retraction_of_a_group_that_is_not_there_is_passed_over() {
     let spec = spec(&[NAME], true, true);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::new(&spec));
+    let mut subtasks = Subtasks::new(spec.clone(), 1);
+    let mut folded = Folded::new(&spec);
     subtasks.process(&[(RowOp::Delete as u8, plain("a", 1)), (RowOp::Insert as u8, plain("b", 2))], &mut folded);
     assert_eq!(folded.rows, expected(&spec, &[plain("b", 2)]));
 }

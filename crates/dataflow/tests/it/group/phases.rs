@@ -18,7 +18,9 @@ proptest! {
         let mut spec = spec(&keys, false, update_before);
         spec.aggregates.retain(splits);
         prop_assert_eq!(spec.aggregates.len(), 15);
-        let (mut subtasks, mut folded, mut live) = (Subtasks::in_phases(spec.clone(), 1), Folded::new(&spec), Vec::new());
+        let mut subtasks = Subtasks::in_phases(spec.clone(), 1);
+        let mut folded = Folded::new(&spec);
+        let mut live = Vec::new();
         for (rows, p) in batches {
             let changes: Vec<(u8, Row)> = rows.iter().map(|row| (RowOp::Insert as u8, row.clone())).collect();
             live.extend(rows);
@@ -41,7 +43,8 @@ fn rows_are_passed_on_after_as_few_of_them_had_equal_keys_but_a_small_batch_says
         let rows: Vec<Row> = names.iter().map(|name| plain(name, 1)).collect();
         passed_through(&mut local, Batch::inserts(batch_of(&rows.iter().collect::<Vec<_>>()))).len()
     };
-    let (equal, different) = (vec!["a".to_owned(); 40], (0..40).map(|name| name.to_string()).collect::<Vec<_>>());
+    let equal = vec!["a".to_owned(); 40];
+    let different = (0..40).map(|name| name.to_string()).collect::<Vec<_>>();
     assert_eq!([passed(&equal[..1]), passed(&equal)], [1, 1]);
     assert_eq!([passed(&different), passed(&equal)], [40, 40]);
 }

@@ -75,9 +75,10 @@ fn check(kind: JoinKind, bounds: TimeBounds, events: &[Event]) {
         Some((lower, upper)) => within(lower, upper),
         None => ident("left.ts").eq(ident("right.ts")),
     };
-    let (mut subtasks, mut folded) =
-        (Subtasks::new(spec(kind, [false; 2], Some(condition), Some(bounds)), 2), Folded::default());
-    let (mut all, mut passed) = ([Vec::new(), Vec::new()], i64::MIN);
+    let mut subtasks = Subtasks::new(spec(kind, [false; 2], Some(condition), Some(bounds)), 2);
+    let mut folded = Folded::default();
+    let mut all = [Vec::new(), Vec::new()];
+    let mut passed = i64::MIN;
     for (step, event) in (0i64..).zip(events) {
         let before = passed;
         match event {
@@ -116,7 +117,8 @@ fn version<'a>(left: &Row, right: &'a [Row]) -> Option<&'a Row> {
 
 fn check_versions(kind: JoinKind, events: &[Event]) {
     let bounds = TimeBounds::Version { times: [3, 3] };
-    let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [false; 2], None, Some(bounds)), 2), Folded::default());
+    let mut subtasks = Subtasks::new(spec(kind, [false; 2], None, Some(bounds)), 2);
+    let mut folded = Folded::default();
     let mut all = [Vec::new(), Vec::new()];
     for (step, event) in (0i64..).zip(events) {
         match event {
@@ -148,8 +150,10 @@ fn check_versions(kind: JoinKind, events: &[Event]) {
 /// The same where versions end and left rows are taken back.
 fn check_changing_versions(kind: JoinKind, events: &[Event]) {
     let bounds = TimeBounds::Version { times: [3, 3] };
-    let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [true; 2], None, Some(bounds)), 2), Folded::default());
-    let (mut left, mut right) = (Vec::<Row>::new(), Vec::<(Row, bool)>::new());
+    let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, Some(bounds)), 2);
+    let mut folded = Folded::default();
+    let mut left = Vec::<Row>::new();
+    let mut right = Vec::<(Row, bool)>::new();
     for (step, event) in (0i64..).zip(events) {
         match event {
             Event::Batch(input, rows) => {
@@ -209,8 +213,10 @@ proptest! {
         let upper = lower + span;
         let bounds = TimeBounds::Until { times: [3, 3], waits_ms: [Some(upper), None] };
         let spec = spec(JoinKind::Inner, [false; 2], Some(within(lower, upper)), Some(bounds));
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 2), Folded::default());
-        let (mut all, mut passed) = ([Vec::new(), Vec::new()], 0);
+        let mut subtasks = Subtasks::new(spec, 2);
+        let mut folded = Folded::default();
+        let mut all = [Vec::new(), Vec::new()];
+        let mut passed = 0;
         subtasks.advance(passed, &mut folded);
         for (step, event) in (0i64..).zip(&events) {
             match event {
@@ -259,7 +265,8 @@ proptest! {
 fn nothing_is_kept_of_a_key_whose_version_has_ended() {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let spec = spec(JoinKind::Left, [false, true], None, Some(bounds));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(1, &[(RowOp::Insert, at(1, 10)), (RowOp::Delete, at(1, 20))], &mut folded);
     subtasks.process(0, &inserts(&[at(1, 15), at(1, 20)]), &mut folded);
     subtasks.advance(19, &mut folded);
@@ -274,7 +281,8 @@ fn nothing_is_kept_of_a_key_whose_version_has_ended() {
 fn a_version_stays_though_a_late_one_has_gone_before_it() {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let spec = spec(JoinKind::Inner, [false; 2], None, Some(bounds));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(1, &inserts(&[at(1, 70), at(1, 100)]), &mut folded);
     folded.passed = Some(100);
     subtasks.process(1, &inserts(&[at(1, 50)]), &mut folded);
@@ -292,7 +300,8 @@ fn a_version_stays_though_a_late_one_has_gone_before_it() {
 fn a_late_row_is_taken_back_with_the_version_that_it_was_joined_with() {
     let bounds = TimeBounds::Version { times: [3, 3] };
     let spec = spec(JoinKind::Left, [true, false], None, Some(bounds));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(1, &inserts(&[at(1, 5), at(1, 15)]), &mut folded);
     subtasks.advance(20, &mut folded);
     folded.passed = Some(20);
@@ -309,7 +318,8 @@ fn a_row_is_taken_back_without_a_version_that_came_too_late_for_it() {
     // The version is late in its own partition, or that was idle; the job is restored from a checkpoint, a savepoint, or not at all.
     for (passed, restore) in [(Some(20), Some(true)), (Some(20), Some(false)), (None, None), (None, Some(true))] {
         let spec = spec(JoinKind::Left, [true, false], None, Some(bounds));
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec, 1);
+        let mut folded = Folded::default();
         subtasks.process(1, &inserts(&[at(1, 5)]), &mut folded);
         subtasks.process(0, &inserts(&[at(1, 15), at(1, 25)]), &mut folded);
         subtasks.advance(20, &mut folded);
@@ -330,7 +340,8 @@ fn a_row_is_taken_back_without_a_version_that_came_too_late_for_it() {
 fn a_late_row_that_waits_is_judged_after_a_restore_as_before_it() {
     let joined = |restores: bool| {
         let spec = spec(JoinKind::Left, [false; 2], None, Some(TimeBounds::Version { times: [3, 3] }));
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec, 1);
+        let mut folded = Folded::default();
         subtasks.process(1, &inserts(&[at(1, 5), at(1, 15)]), &mut folded);
         folded.passed = Some(20);
         subtasks.process(0, &inserts(&[at(1, 10)]), &mut folded);
@@ -347,7 +358,8 @@ fn a_late_row_that_waits_is_judged_after_a_restore_as_before_it() {
 fn a_row_waits_for_its_last_partner_and_no_longer() {
     let bounds = TimeBounds::Interval { times: [3, 3], lower_ms: 0, upper_ms: 10 };
     let spec = spec(JoinKind::Left, [false; 2], Some(within(0, 10)), Some(bounds));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(0, &inserts(&[at(1, 100)]), &mut folded);
     subtasks.advance(110, &mut folded);
     assert_eq!((folded.rows.len(), subtasks.rows_kept()), (0, 1));
@@ -362,7 +374,8 @@ fn a_row_waits_for_its_last_partner_and_no_longer() {
 #[test]
 fn rows_that_go_fill_batches_however_many_others_there_were_before() {
     let spec = spec(JoinKind::Left, [false; 2], None, Some(TimeBounds::Window { ends: [3, 3] }));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     for (end, rows) in [(100, 100_000), (200, 4_000)] {
         let before = folded.batches;
         subtasks.process(0, &inserts(&vec![at(1, end); rows]), &mut folded);
@@ -374,7 +387,8 @@ fn rows_that_go_fill_batches_however_many_others_there_were_before() {
 #[test]
 fn a_row_that_is_late_for_its_window_is_counted_and_left_out() {
     let spec = spec(JoinKind::Full, [false; 2], None, Some(TimeBounds::Window { ends: [3, 3] }));
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 2), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 2);
+    let mut folded = Folded::default();
     subtasks.advance(99, &mut folded);
     subtasks.process(1, &inserts(&[at(1, 100), at(1, 101)]), &mut folded);
     subtasks.advance(i64::MAX, &mut folded);
@@ -385,9 +399,11 @@ fn a_row_that_is_late_for_its_window_is_counted_and_left_out() {
 fn windows_that_one_subtask_has_joined_take_no_rows_beside_those_of_another() {
     let rows: Vec<Row> = (0..12).flat_map(|key| [10, 20, 40].map(|end| at(key, end))).collect();
     let run = |restores: bool| {
-        let (condition, bounds) = (ident("left.ts").eq(ident("right.ts")), TimeBounds::Window { ends: [3, 3] });
+        let condition = ident("left.ts").eq(ident("right.ts"));
+        let bounds = TimeBounds::Window { ends: [3, 3] };
         let spec = spec(JoinKind::Full, [false; 2], Some(condition), Some(bounds));
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 2), Folded::default());
+        let mut subtasks = Subtasks::new(spec, 2);
+        let mut folded = Folded::default();
         subtasks.process(0, &inserts(&rows), &mut folded);
         subtasks.advance_each(&[30, 15], &mut folded);
         if restores {

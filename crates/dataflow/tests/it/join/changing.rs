@@ -44,12 +44,14 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 fn check(kind: JoinKind, retracting: [bool; 2], conditional: bool, events: &[Event]) {
     let spec = spec(kind, retracting, conditional.then(less), None);
     let retracts = spec.retracts();
-    let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 2), Folded::default());
+    let mut subtasks = Subtasks::new(spec.clone(), 2);
+    let mut folded = Folded::default();
     let mut live = [Vec::new(), Vec::new()];
     for event in events {
         match event {
             Event::Batch { input, rows, leaving } => {
-                let (mut changes, there) = (Vec::new(), &mut live[*input]);
+                let mut changes = Vec::new();
+                let there = &mut live[*input];
                 let leaving = || leaving.iter().enumerate().filter(|_| retracting[*input]);
                 for (index, dice) in leaving().filter(|(_, dice)| **dice >= 64) {
                     if there.is_empty() {
@@ -116,7 +118,8 @@ proptest! {
 #[test]
 fn a_frequent_key_is_joined_in_steps() {
     for kind in [JoinKind::Inner, JoinKind::Full] {
-        let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [false; 2], None, None), 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec(kind, [false; 2], None, None), 1);
+        let mut folded = Folded::default();
         subtasks.process(0, &inserts((0..300).map(|n| plain(1, n))), &mut folded);
         let before = folded.batches;
         subtasks.process(1, &inserts((0..200).map(|n| plain(1, n))), &mut folded);
@@ -135,7 +138,8 @@ fn long_rows_are_joined_in_batches_that_are_no_larger_than_others() {
         // The long ones are kept when the others come, or the other way round.
         for long in 0..2 {
             let spec = spec(kind, [false; 2], condition.clone(), None);
-            let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+            let mut subtasks = Subtasks::new(spec, 1);
+            let mut folded = Folded::default();
             for input in 0..2 {
                 let row =
                     |n| Row { text: if input == long { text(n % 10) } else { Some("t".to_owned()) }, ..plain(1, n) };
@@ -151,7 +155,8 @@ fn long_rows_are_joined_in_batches_that_are_no_larger_than_others() {
 fn nulls_match_each_other_where_the_key_says_so() {
     let mut spec = spec(JoinKind::Inner, [false; 2], None, None);
     spec.nulls_equal = vec![true];
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 3), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 3);
+    let mut folded = Folded::default();
     let nameless = Row { key: None, ..plain(0, 7) };
     subtasks.process(0, &inserts([nameless.clone(), plain(0, 1)].into_iter()), &mut folded);
     subtasks.process(1, &inserts([nameless.clone()].into_iter()), &mut folded);
@@ -163,7 +168,8 @@ fn nulls_match_each_other_where_the_key_says_so() {
 fn filters_over_rows_that_only_come_keep_what_may_still_matter() {
     let kept = |kind, conditional: bool| {
         let spec = spec(kind, [false; 2], conditional.then(less), None);
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec, 1);
+        let mut folded = Folded::default();
         subtasks.process(1, &inserts([plain(1, 5), plain(1, 5), plain(1, 6)].into_iter()), &mut folded);
         subtasks.process(0, &inserts([plain(1, 0), plain(2, 0), plain(2, 1)].into_iter()), &mut folded);
         subtasks.process(1, &inserts([plain(2, 1)].into_iter()), &mut folded);
@@ -179,7 +185,8 @@ fn filters_over_rows_that_only_come_keep_what_may_still_matter() {
 #[test]
 fn all_rows_gone_no_state_is_left() {
     for kind in JoinKind::ALL {
-        let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [true; 2], None, None), 2), Folded::default());
+        let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, None), 2);
+        let mut folded = Folded::default();
         let rows: Vec<Row> = (0..50).map(|n| plain(n % 7, n / 2)).collect();
         for input in 0..2 {
             subtasks.process(input, &inserts(rows.iter().cloned()), &mut folded);

@@ -22,7 +22,8 @@ fn changes(subtasks: &mut Subtasks, folded: &mut Folded, input: usize, rows: &[(
 fn a_row_that_goes_and_comes_again_is_no_change() {
     let rows = [plain(1, 1), plain(2, 2), Row { key: None, ..plain(0, 3) }];
     for (kind, input) in JoinKind::ALL.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
-        let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [true; 2], None, None), 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, None), 1);
+        let mut folded = Folded::default();
         subtasks.process(input, &inserts(rows.iter().cloned()), &mut folded);
         subtasks.process(1 - input, &inserts([plain(1, 7), plain(1, 8)].into_iter()), &mut folded);
         let mut again: Vec<_> = rows.iter().map(|row| (RowOp::Delete, row.clone())).collect();
@@ -36,7 +37,8 @@ fn a_row_that_goes_and_comes_again_is_no_change() {
 #[test]
 fn a_row_whose_partner_is_replaced_is_never_without_one() {
     for kind in JoinKind::ALL {
-        let (mut subtasks, mut folded) = (Subtasks::new(spec(kind, [true; 2], None, None), 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec(kind, [true; 2], None, None), 1);
+        let mut folded = Folded::default();
         subtasks.process(0, &inserts((0..10).map(|n| plain(1, n))), &mut folded);
         subtasks.process(1, &inserts([plain(1, 0)].into_iter()), &mut folded);
         let expected = if kind.is_filter() { 0 } else { 20 };
@@ -49,7 +51,8 @@ fn a_row_that_changes_where_only_the_condition_looks_is_emitted_when_it_crosses(
     for kind in JoinKind::ALL {
         let output = if kind.is_filter() { vec![0] } else { vec![0, 5] };
         let spec = JoinSpec { output, ..spec(kind, [true; 2], Some(less()), None) };
-        let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec.clone(), 1);
+        let mut folded = Folded::default();
         subtasks.process(1, &inserts([plain(1, 5)].into_iter()), &mut folded);
         subtasks.process(0, &inserts([plain(1, 0)].into_iter()), &mut folded);
         let crossing = 1 + usize::from(kind.pads(0)) + usize::from(kind.pads(1));
@@ -74,7 +77,8 @@ fn a_value_that_moves_costs_what_the_rows_do_that_cross_it() {
         (JoinKind::Left, vec![0], 0),
     ] {
         let spec = keyless(JoinSpec { output, ..spec(kind, [true; 2], Some(above.clone()), None) });
-        let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec.clone(), 1);
+        let mut folded = Folded::default();
         // Half of them are equal, and no more than the value at any time.
         let rows: Vec<Row> = (0..ROWS).map(|id| plain(id, id.max(ROWS / 2))).collect();
         subtasks.process(0, &inserts(rows.iter().cloned()), &mut folded);

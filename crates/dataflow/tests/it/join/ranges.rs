@@ -108,7 +108,8 @@ proptest! {
             output.retain(|column| !kind.is_filter() || *column < 4);
             let spec = JoinSpec { output, ..spec(kind, retracting, Some(condition), None) };
             let spec = if keyed { spec } else { keyless(spec) };
-            let (mut subtasks, mut folded) = (Subtasks::new(spec.clone(), 1), Folded::default());
+            let mut subtasks = Subtasks::new(spec.clone(), 1);
+            let mut folded = Folded::default();
             let mut live = first.clone();
             (0..2).for_each(|input| subtasks.process(input, &inserts(live[input].iter().cloned()), &mut folded));
             for (number, (input, changes)) in batches.iter().enumerate() {
@@ -130,7 +131,8 @@ fn pairs_that_are_compared_grow_with_the_result_and_not_with_the_square_of_the_r
                 output: vec![1],
                 ..keyless(spec(JoinKind::Inner, [true; 2], Some(condition.clone()), None))
             };
-            let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+            let mut subtasks = Subtasks::new(spec, 1);
+            let mut folded = Folded::default();
             let all: Vec<Row> = (0..rows).map(|n| Row { ts: Some(2), ..plain(1, n * 7919 % rows) }).collect();
             for some in all.chunks(100) {
                 (0..2).for_each(|input| subtasks.process(input, &inserts(some.iter().cloned()), &mut folded));
@@ -146,7 +148,8 @@ fn pairs_that_are_compared_grow_with_the_result_and_not_with_the_square_of_the_r
 #[test]
 fn a_search_that_finds_more_than_a_batch_is_emitted_in_steps() {
     let spec = JoinSpec { output: vec![5], ..spec(JoinKind::Right, [false; 2], Some(less()), None) };
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(0, &inserts((0..9_000).map(|n| plain(1, n))), &mut folded);
     subtasks.process(1, &inserts([0; 8].into_iter().chain([8_500, 0, 3]).map(|n| plain(1, n))), &mut folded);
     assert_eq!(folded.rows.into_values().collect::<Vec<_>>(), [9, 3, 8_500]);
@@ -157,7 +160,8 @@ fn a_search_that_finds_more_than_a_batch_is_emitted_in_steps() {
 fn only_keys_with_many_rows_that_are_often_asked_for_take_more_memory() {
     let bytes = |condition: Expr, rows_per_key: i64, probes: i64| {
         let spec = spec(JoinKind::Semi, [true; 2], Some(condition), None);
-        let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+        let mut subtasks = Subtasks::new(spec, 1);
+        let mut folded = Folded::default();
         let rows = || (0..1_000).map(|n| plain(n / rows_per_key, n));
         subtasks.process(1, &inserts(rows()), &mut folded);
         subtasks.process(0, &inserts((0..probes).map(|n| plain(0, n))), &mut folded);
@@ -180,7 +184,8 @@ fn only_keys_with_many_rows_that_are_often_asked_for_take_more_memory() {
 #[should_panic(expected = "could not evaluate")]
 fn a_row_that_the_condition_fails_for_is_not_passed_over() {
     let spec = spec(JoinKind::Inner, [false; 2], Some(guarded(ts("left").is_not_null())), None);
-    let (mut subtasks, mut folded) = (Subtasks::new(spec, 1), Folded::default());
+    let mut subtasks = Subtasks::new(spec, 1);
+    let mut folded = Folded::default();
     subtasks.process(1, &inserts((0..100).map(|n| plain(1, n))), &mut folded);
     let harmless = || subtasks.process(0, &inserts((0..20).map(|n| plain(1, -n))), &mut folded);
     if std::panic::catch_unwind(std::panic::AssertUnwindSafe(harmless)).is_ok() {
@@ -193,7 +198,8 @@ fn rows_whose_time_is_over_leave_the_index() {
     let hand = Arc::new(AtomicI64::new(0));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
     let spec = JoinSpec { output: vec![1], ..spec(JoinKind::Inner, [false, true], Some(band()), None) };
-    let (mut subtasks, mut folded) = (Subtasks::with_ttl(spec, 1, &[ttl, StateTtl::default()]), Folded::default());
+    let mut subtasks = Subtasks::with_ttl(spec, 1, &[ttl, StateTtl::default()]);
+    let mut folded = Folded::default();
     for (time, first) in [(0, 0), (600, 1)] {
         hand.store(time, Ordering::Relaxed);
         subtasks.process(0, &inserts((0..100).map(|n| plain(1, 2 * n + first))), &mut folded);

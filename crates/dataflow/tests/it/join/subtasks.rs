@@ -105,7 +105,8 @@ pub(crate) fn nested_loops(
 ) -> BTreeMap<Vec<String>, usize> {
     let matches =
         |l: &Row, r: &Row| (spec.nulls_equal.is_empty() || (l.key.is_some() && l.key == r.key)) && matches(l, r);
-    let (kind, mut result) = (spec.kind, BTreeMap::new());
+    let kind = spec.kind;
+    let mut result = BTreeMap::new();
     let mut add = |l: Option<&Row>, r: Option<&Row>| {
         let pair = [text_of(l), text_of(r)].concat();
         *result.entry(spec.output.iter().map(|column| pair[*column].clone()).collect()).or_default() += 1;
@@ -232,7 +233,8 @@ impl Subtasks {
             let join = Join::new(&spec, [&input, &input], output_schema(&spec), range(index, p)).unwrap();
             join.with_ttl(ttls).unwrap()
         };
-        let (list, ttls) = ((0..p).map(join).collect(), ttls.clone());
+        let list = (0..p).map(join).collect();
+        let ttls = ttls.clone();
         Self { spec, ttls, list, snapshots: Snapshots::new() }
     }
 

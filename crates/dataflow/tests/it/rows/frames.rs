@@ -53,7 +53,8 @@ fn subtasks(calls: &[Call], order: &[SortColumn], frame: Frame) -> (Subtasks, Fo
 
 /// How far one row is behind another, as a frame measures it.
 fn offset(by_rows: bool, order: &[SortColumn], rows: &[&Row], [from, to]: [usize; 2]) -> i128 {
-    let (side, sort) = (compare(order, rows[to], rows[from]) as i128, order[0]);
+    let side = compare(order, rows[to], rows[from]) as i128;
+    let sort = order[0];
     let value = |row: &Row| if sort.column == PRICE { row.price } else { Some(row.time) };
     match (value(rows[from]), value(rows[to])) {
         _ if by_rows => to as i128 - from as i128,
@@ -92,11 +93,13 @@ fn results(order: &[SortColumn], frame: Frame, rows: &[&Row], own: usize) -> Vec
 }
 
 fn follow(calls: &[Call], order: &[SortColumn], frame: Frame, events: &[Event]) {
-    let ((mut subtasks, mut folded), mut live) = (subtasks(calls, order, frame), Live::default());
+    let (mut subtasks, mut folded) = subtasks(calls, order, frame);
+    let mut live = Live::default();
     for event in events {
         match event {
             Event::Batch(rows, dice) => {
-                let (before, changes) = (folded.by_key.clone(), live.apply(rows, dice, true, true));
+                let before = folded.by_key.clone();
+                let changes = live.apply(rows, dice, true, true);
                 if changes.is_empty() {
                     continue;
                 }
@@ -170,7 +173,8 @@ fn sums_that_are_rounded_are_taken_back_as_they_were_emitted() {
     let calls = calls.map(|function| (function, Some(FLOAT), DataType::Float64));
     let ahead = |end| Frame::Between { rows: true, start: Some(0), end };
     for frame in [Frame::Rows { preceding: Some(7) }, Frame::Rows { preceding: None }, ahead(Some(7)), ahead(None)] {
-        let ((mut subtasks, mut folded), mut live) = (subtasks(&calls, &[sort(TIME, false)], frame), Live::default());
+        let (mut subtasks, mut folded) = subtasks(&calls, &[sort(TIME, false)], frame);
+        let mut live = Live::default();
         subtasks.process(&live.apply(&(0..40).map(at).collect::<Vec<_>>(), &[], true, true), &mut folded);
         subtasks = subtasks.rescale(1, false);
         for dice in 0..40 {
@@ -193,7 +197,8 @@ fn a_row_that_comes_among_thousands_changes_the_results_that_it_bears_on() {
             vec![("1201", "1"), ("1998", "1"), ("1998", "2"), ("3998", "2"), ("3998", "3")],
         ),
     ] {
-        let ((mut subtasks, mut folded), mut live) = (subtasks(&[call], &[sort(TIME, false)], frame), Live::default());
+        let (mut subtasks, mut folded) = subtasks(&[call], &[sort(TIME, false)], frame);
+        let mut live = Live::default();
         let rows: Vec<Row> = (0..2_999).map(|row| at(2 * row)).collect();
         subtasks.process(&live.apply(&rows, &[], true, true), &mut folded);
         subtasks.process(&live.apply(&[at(1_201)], &[], true, true), &mut folded);

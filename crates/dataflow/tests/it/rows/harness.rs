@@ -271,12 +271,14 @@ impl Subtasks {
 /// nothing had been.
 pub(crate) fn check_idle(subtasks: impl Fn() -> Subtasks) {
     let row = |id: i64| {
-        let (key, price) = (Some(id as i32 % 12), Some(id));
+        let key = Some(id as i32 % 12);
+        let price = Some(id);
         Row { id, key, price, text: None, time: id * 29 % 48, float: 0.0, flag: true }
     };
     let inserts = |ids: Range<i64>| ids.map(|id| (RowOp::Insert, row(id))).collect::<Vec<_>>();
     let run = |restores: bool| {
-        let (mut subtasks, mut folded) = (subtasks(), Folded::default());
+        let mut subtasks = subtasks();
+        let mut folded = Folded::default();
         subtasks.process(&inserts(0..24), &mut folded);
         subtasks.advance_each(&[30, 15], &mut folded);
         if restores {

@@ -60,7 +60,8 @@ fn results(spec: &OverSpec, rows: &[&Row]) -> Vec<Vec<String>> {
         other => panic!("no distance in column {other}"),
     };
     let over = |index: usize| {
-        let (row, peer) = (rows[index], |other: &Row| compare(&spec.order, other, rows[index]).is_eq());
+        let row = rows[index];
+        let peer = |other: &Row| compare(&spec.order, other, rows[index]).is_eq();
         let frame: Vec<&Row> = match spec.frame {
             Frame::Rows { preceding } => {
                 rows[preceding.map_or(0, |n| index.saturating_sub(n as usize))..=index].to_vec()
@@ -103,7 +104,8 @@ fn subtasks(spec: &OverSpec, p: usize) -> Subtasks {
 
 fn with_ttl(spec: &OverSpec, p: usize, ttl: StateTtl) -> Subtasks {
     let calls = calls().into_iter().take(spec.aggregates.len());
-    let (output, of) = (output_schema(calls.map(|(_, field)| field)), spec.clone());
+    let output = output_schema(calls.map(|(_, field)| field));
+    let of = spec.clone();
     Subtasks::new(move |range| build(&of, &input_schema(), output.clone(), range, &ttl).unwrap(), &spec.keys, p)
 }
 
@@ -124,7 +126,10 @@ proptest! {
     ) {
         let mut spec = spec(vec![sort(TIME, false)], frame, OverMode::EventTime);
         spec.aggregates.truncate(if moves { MOVING } else { usize::MAX });
-        let (mut subtasks, mut live, mut late, mut last) = (subtasks(&spec, 2), Live::default(), 0, i64::MIN);
+        let mut subtasks = subtasks(&spec, 2);
+        let mut live = Live::default();
+        let mut late = 0;
+        let mut last = i64::MIN;
         let mut folded = Folded::default();
         for event in events {
             match event {
@@ -181,7 +186,9 @@ proptest! {
     ) {
         let mut spec = spec(Vec::new(), Frame::Rows { preceding }, OverMode::ProcessingTime);
         spec.aggregates.truncate(if moves { MOVING } else { usize::MAX });
-        let (mut subtasks, mut live, mut folded) = (subtasks(&spec, 2), Live::default(), Folded::default());
+        let mut subtasks = subtasks(&spec, 2);
+        let mut live = Live::default();
+        let mut folded = Folded::default();
         for event in events {
             match event {
                 Event::Batch(rows, _) if !rows.is_empty() => {
@@ -223,7 +230,8 @@ proptest! {
 
 fn follow(spec: OverSpec, events: &[Event]) {
     let OverMode::Updates { input, update_before } = &spec.mode else { panic!("{:?}", spec.mode) };
-    let (mut subtasks, mut live) = (subtasks(&spec, 2), Live::default());
+    let mut subtasks = subtasks(&spec, 2);
+    let mut live = Live::default();
     // Without what rows were, those that take it in know them by their key.
     let upsert_key = (!update_before).then(|| vec![ID]);
     let mut folded = Folded { upsert_key, update_before: *update_before, ..Folded::default() };
@@ -250,14 +258,17 @@ fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
     let updates = OverMode::Updates { input: RowChanges::Retracts, update_before: true };
     for (preceding, mode) in [(None, OverMode::EventTime), (Some(3), OverMode::EventTime), (None, updates)] {
         let spec = spec(vec![sort(TIME, false)], Frame::Rows { preceding }, mode);
-        let (mut subtasks, mut live, mut folded) = (subtasks(&spec, 1), Live::default(), Folded::default());
+        let mut subtasks = subtasks(&spec, 1);
+        let mut live = Live::default();
+        let mut folded = Folded::default();
         folded.update_before = true;
         let row =
             |time| Row { id: 0, key: None, price: None, text: Some("a".to_owned()), time, float: 0.0, flag: true };
         subtasks.process(&live.apply(&[row(1), row(5)], &[], false, false), &mut folded);
         subtasks.advance(2, &mut folded);
         let output = output_schema(calls().into_iter().map(|(_, field)| field));
-        let (expected, written) = (over_tables(&spec, &input_schema(), &output), subtasks.schemas());
+        let expected = over_tables(&spec, &input_schema(), &output);
+        let written = subtasks.schemas();
         assert_eq!(expected.len(), written.len(), "{written:?}");
         assert!(expected.iter().all(|(name, schema)| same(schema, &written[name])), "{expected:?} {written:?}");
     }
@@ -307,7 +318,9 @@ fn very_many_rows_of_a_key_come_in_batches_of_bounded_size() {
 fn rows_that_the_end_of_input_has_released_do_not_come_again_after_a_restore() {
     for (preceding, incremental) in [(Some(2), true), (Some(2), false), (None, true)] {
         let spec = spec(vec![sort(TIME, false)], Frame::Rows { preceding }, OverMode::EventTime);
-        let (mut subtasks, mut live, mut folded) = (subtasks(&spec, 1), Live::default(), Folded::default());
+        let mut subtasks = subtasks(&spec, 1);
+        let mut live = Live::default();
+        let mut folded = Folded::default();
         assert_eq!([0, 0].map(|key| count(&mut subtasks, &mut live, &OverMode::EventTime, key)), ["1", "2"]);
         subtasks.advance(i64::MAX, &mut folded);
         let mut subtasks = subtasks.rescale(2, incremental);
@@ -328,7 +341,8 @@ fn rows_that_one_subtask_has_emitted_are_not_emitted_again_beside_those_of_anoth
 
 /// The number of rows so far that a new row of a key comes with.
 fn count(subtasks: &mut Subtasks, live: &mut Live, mode: &OverMode, key: i32) -> String {
-    let (price, text) = (None, Some("a".to_owned()));
+    let price = None;
+    let text = Some("a".to_owned());
     let row = Row { id: 0, key: Some(key), price, text, time: live.next + 1, float: 0.0, flag: true };
     let mut folded = Folded { update_before: true, ..Folded::default() };
     subtasks.process(&live.apply(&[row], &[], false, false), &mut folded);
@@ -344,8 +358,8 @@ fn count(subtasks: &mut Subtasks, live: &mut Live, mode: &OverMode, key: i32) ->
 fn keys_to_which_no_row_comes_for_their_time_to_live_are_forgotten() {
     let hand = Arc::new(AtomicI64::new(1_000_000));
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
-    let (updates, by_time) =
-        (OverMode::Updates { input: RowChanges::Inserts, update_before: true }, vec![sort(TIME, false)]);
+    let updates = OverMode::Updates { input: RowChanges::Inserts, update_before: true };
+    let by_time = vec![sort(TIME, false)];
     for (order, preceding, mode) in [
         (by_time.clone(), None, OverMode::EventTime),
         (by_time, Some(5), OverMode::EventTime),
@@ -355,7 +369,8 @@ fn keys_to_which_no_row_comes_for_their_time_to_live_are_forgotten() {
     ] {
         let spec = spec(order, Frame::Rows { preceding }, mode.clone());
         let start = hand.load(Ordering::Relaxed);
-        let (mut subtasks, mut live) = (with_ttl(&spec, 1, ttl.clone()), Live::default());
+        let mut subtasks = with_ttl(&spec, 1, ttl.clone());
+        let mut live = Live::default();
         let at = |ms: i64| hand.store(start + ms, Ordering::Relaxed);
         assert_eq!([0, 1].map(|key| count(&mut subtasks, &mut live, &mode, key)), ["1", "1"]);
         subtasks.checkpoint(true);
@@ -400,7 +415,8 @@ fn keys_with_rows_that_wait_for_the_watermark_are_kept_beyond_their_time_to_live
     let ttl = StateTtl { ttl_ms: Some(800), clock: Clock::Hand(Arc::clone(&hand)) };
     for preceding in [None, Some(5)] {
         let spec = spec(vec![sort(TIME, false)], Frame::Rows { preceding }, OverMode::EventTime);
-        let (mut subtasks, mut live) = (with_ttl(&spec, 1, ttl.clone()), Live::default());
+        let mut subtasks = with_ttl(&spec, 1, ttl.clone());
+        let mut live = Live::default();
         assert_eq!(count(&mut subtasks, &mut live, &OverMode::EventTime, 0), "1");
         let waiting = Row { time: 100, ..live.rows[0].clone() };
         let mut folded = Folded::default();

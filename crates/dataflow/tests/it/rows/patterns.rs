@@ -138,7 +138,8 @@ fn output(width: usize) -> SchemaRef {
 /// All matches among the rows of a key, in order.
 fn matches(pattern: &[(Quantifier, Asks)], rows: &[&Row], skip: SkipTo, within_ms: i64) -> Vec<(i64, Vec<usize>)> {
     let quantifiers: Vec<Quantifier> = pattern.iter().map(|(quantifier, _)| *quantifier).collect();
-    let (mut found, mut start) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut start = 0;
     while start < rows.len() {
         let behind = &rows[start..];
         let length = behind.iter().take_while(|row| row.time - behind[0].time < within_ms).count();
@@ -161,13 +162,16 @@ proptest! {
         pattern in pattern(), all in any::<bool>(), within_ms in 1i64..12, events in events(),
     ) {
         let skip = if all { SkipTo::NextRow } else { SkipTo::PastLastRow };
-        let (spec, output) = (spec(&pattern, skip, within_ms), output(pattern.len()));
+        let spec = spec(&pattern, skip, within_ms);
+        let output = output(pattern.len());
         let mut subtasks = Subtasks::new(
             move |range| Box::new(Matches::new(&spec, &input_schema(), output.clone(), range).unwrap()),
             &[KEY],
             2,
         );
-        let (mut live, mut folded, mut last) = (Live::default(), Folded::default(), i64::MIN);
+        let mut live = Live::default();
+        let mut folded = Folded::default();
+        let mut last = i64::MIN;
         for event in events {
             match event {
                 Event::Batch(rows, _) if !rows.is_empty() => {

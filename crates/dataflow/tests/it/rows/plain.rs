@@ -37,7 +37,9 @@ fn shares(pattern: &[Quantifier], left: usize, counts: &mut Vec<usize>, all: &mu
 }
 
 fn is_match(pattern: &[Quantifier], counts: &[usize], test: Test<'_>) -> bool {
-    let (mut before, mut row, mut last) = (vec![0; pattern.len()], 0, None::<usize>);
+    let mut before = vec![0; pattern.len()];
+    let mut row = 0;
+    let mut last = None::<usize>;
     for (variable, &count) in counts.iter().enumerate() {
         for _ in 0..count {
             // Those that were left before, and could have taken the row.

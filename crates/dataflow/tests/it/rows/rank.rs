@@ -26,7 +26,8 @@ fn subtasks(spec: &RankSpec, p: usize) -> Subtasks {
 
 fn with_ttl(spec: &RankSpec, p: usize, ttl: StateTtl) -> Subtasks {
     let rank = spec.rank_column.then(|| Field::new("rank", DataType::Int64, false));
-    let (output, of) = (output_schema(rank), spec.clone());
+    let output = output_schema(rank);
+    let of = spec.clone();
     Subtasks::new(move |range| build(&of, &input_schema(), output.clone(), range, &ttl).unwrap(), &spec.keys, p)
 }
 
@@ -108,7 +109,9 @@ fn check(spec: &RankSpec, rows: BTreeMap<Option<i32>, Vec<&Row>>, found: &BTreeM
 }
 
 fn run(spec: &RankSpec, events: &[Event]) {
-    let (mut subtasks, mut folded, mut live) = (subtasks(spec, 2), folded(spec), Live::default());
+    let mut subtasks = subtasks(spec, 2);
+    let mut folded = folded(spec);
+    let mut live = Live::default();
     for event in events {
         match event {
             Event::Batch(rows, dice) => {
@@ -180,7 +183,9 @@ proptest! {
     #[test]
     fn windows_emit_their_ranks_once_they_have_ended(spec in specs(), events in events()) {
         let spec = RankSpec { keys: vec![KEY, TIME], window_end: Some(TIME), order: vec![sort(PRICE, true)], ..spec };
-        let (mut subtasks, mut live, mut late) = (subtasks(&spec, 2), Live::default(), 0);
+        let mut subtasks = subtasks(&spec, 2);
+        let mut live = Live::default();
+        let mut late = 0;
         let mut folded = Folded { update_before: true, ..Folded::default() };
         let mut last = i64::MIN;
         for event in events {
@@ -221,7 +226,9 @@ proptest! {
     #[test]
     fn nothing_is_kept_of_rows_that_are_all_taken_back(rows in prop::collection::vec(super::harness::row(), 1..60)) {
         let spec = RankSpec { input: RowChanges::Retracts, ..spec(vec![sort(PRICE, true)], 1, Some(3)) };
-        let (mut subtasks, mut folded, mut live) = (subtasks(&spec, 1), folded(&spec), Live::default());
+        let mut subtasks = subtasks(&spec, 1);
+        let mut folded = folded(&spec);
+        let mut live = Live::default();
         let changes = live.apply(&rows, &[], false, false);
         changes.chunks(7).for_each(|batch| subtasks.process(batch, &mut folded));
         let back: Vec<(RowOp, Row)> = changes.into_iter().rev().map(|(_, row)| (RowOp::Delete, row)).collect();
@@ -250,7 +257,8 @@ fn windows_that_one_subtask_has_ranked_take_no_rows_beside_those_of_another() {
 fn over_inserts_no_more_rows_are_kept_than_may_pass() {
     for (function, kept) in [(RankFunction::RowNumber, 3), (RankFunction::Rank, 5), (RankFunction::DenseRank, 6)] {
         let spec = RankSpec { function, ..spec(vec![sort(PRICE, true)], 1, Some(3)) };
-        let (mut subtasks, mut folded) = (subtasks(&spec, 1), folded(&spec));
+        let mut subtasks = subtasks(&spec, 1);
+        let mut folded = folded(&spec);
         // 9, 9, 8, 8, 8, 7 …
         for prices in [[1, 2, 3, 4], [9, 9, 8, 8], [2, 8, 7, 1]] {
             subtasks.process(&inserts(&prices.map(|price| plain(price, 0))), &mut folded);
@@ -263,7 +271,8 @@ fn over_inserts_no_more_rows_are_kept_than_may_pass() {
 fn of_rows_of_the_same_instant_the_first_or_the_last_to_come_stays() {
     for (descending, newest_first, price) in [(false, false, "1"), (true, true, "4")] {
         let spec = RankSpec { newest_first, ..spec(vec![sort(TIME, descending)], 1, Some(1)) };
-        let (mut subtasks, mut folded) = (subtasks(&spec, 1), folded(&spec));
+        let mut subtasks = subtasks(&spec, 1);
+        let mut folded = folded(&spec);
         subtasks.process(&inserts(&[plain(1, 5), plain(2, 5)]), &mut folded);
         subtasks.process(&inserts(&[plain(3, 5), plain(4, 5)]), &mut folded);
         let found: Vec<&str> = folded.rows.keys().map(|row| row[PRICE].as_str()).collect();
@@ -274,7 +283,8 @@ fn of_rows_of_the_same_instant_the_first_or_the_last_to_come_stays() {
 #[test]
 fn the_newest_row_passes_and_one_from_before_the_state_began_can_still_be_taken_back() {
     let spec = RankSpec { newest_first: true, input: RowChanges::Retracts, ..spec(Vec::new(), 1, Some(1)) };
-    let (mut first, mut folded) = (subtasks(&spec, 1), folded(&spec));
+    let mut first = subtasks(&spec, 1);
+    let mut folded = folded(&spec);
     for (changes, left) in [
         (vec![(RowOp::Insert, 1), (RowOp::Insert, 2)], "2"),
         // An older version goes late.
@@ -296,7 +306,8 @@ fn the_newest_row_passes_and_one_from_before_the_state_began_can_still_be_taken_
 #[test]
 fn a_key_emits_its_net_change_once_per_batch() {
     let spec = RankSpec { rank_column: true, update_before: false, ..spec(vec![sort(PRICE, true)], 1, Some(2)) };
-    let (mut subtasks, mut folded) = (subtasks(&spec, 1), folded(&spec));
+    let mut subtasks = subtasks(&spec, 1);
+    let mut folded = folded(&spec);
     subtasks.process(&inserts(&[plain(1, 0), plain(2, 0), plain(3, 0)]), &mut folded);
     let emitted = |folded: &Folded| -> Vec<(u8, String, String)> {
         let row = |(op, row): &(u8, Vec<String>)| (*op, row[PRICE].clone(), row[WIDTH].clone());
@@ -314,7 +325,9 @@ fn a_key_emits_its_net_change_once_per_batch() {
 fn long_lists_are_ranked_as_short_ones() {
     let spec = RankSpec { input: RowChanges::Retracts, ..spec(vec![sort(PRICE, false)], 700, Some(1300)) };
     let spec = RankSpec { keys: vec![FLAG], ..spec };
-    let (mut subtasks, mut folded, mut live) = (subtasks(&spec, 1), folded(&spec), Live::default());
+    let mut subtasks = subtasks(&spec, 1);
+    let mut folded = folded(&spec);
+    let mut live = Live::default();
     let rows: Vec<Row> = (0..3000).map(|index| plain(index * 7919 % 3001, 0)).collect();
     for (index, batch) in rows.chunks(500).enumerate() {
         let dice: Vec<u8> = (0..index as u8 * 40).map(|dice| dice | 1).collect();
@@ -333,7 +346,8 @@ fn the_tables_that_restore_plans_expect_are_those_that_are_written() {
         let spec = spec(vec![sort(PRICE, true)], 1, Some(to));
         let mut subtasks = subtasks(&spec, 1);
         subtasks.process(&inserts(&[plain(1, 0)]), &mut folded(&spec));
-        let (expected, written) = (rank_tables(&spec, &input_schema()), subtasks.schemas());
+        let expected = rank_tables(&spec, &input_schema());
+        let written = subtasks.schemas();
         assert_eq!(expected.len(), written.len());
         assert!(expected.iter().all(|(name, schema)| same(schema, &written[name])), "{expected:?} {written:?}");
     }

@@ -14,7 +14,8 @@ fn operator(window: WindowSpec, hand: &Arc<AtomicI64>) -> Box<dyn Operator> {
     spec.aggregates.truncate(1);
     let mut fields = output_schema(&[CITY]).fields().to_vec();
     fields.drain(2..1 + aggregates().len());
-    let (output, clock) = (Arc::new(Schema::new(fields)), Clock::Hand(Arc::clone(hand)));
+    let output = Arc::new(Schema::new(fields));
+    let clock = Clock::Hand(Arc::clone(hand));
     match window {
         WindowSpec::Session { .. } => {
             let operator = SessionAggregate::new(&spec, &input_schema(), output, KeyRange::FULL, 10).unwrap();
@@ -62,7 +63,8 @@ fn windows_that_overlap_do_not_fire_again_after_a_restore() {
     let hop = WindowSpec::Hop { size_ms: 20, slide_ms: 10, offset_ms: 0 };
     let cumulate = WindowSpec::Cumulate { size_ms: 20, step_ms: 10, offset_ms: 0 };
     for window in [hop, cumulate] {
-        let (hand, mut out) = (Arc::new(AtomicI64::new(103)), Emitted::default());
+        let hand = Arc::new(AtomicI64::new(103));
+        let mut out = Emitted::default();
         let mut first = operator(window, &hand);
         first.process(Batch::inserts(batch_of(&[sample(0, 5)])), &mut out).unwrap();
         assert_eq!(first.on_clock(110, &mut out).unwrap(), Progress::Done);
@@ -97,7 +99,8 @@ fn windows_that_overlap_do_not_fire_again_after_a_restore() {
 #[test]
 fn windows_that_have_fired_in_one_subtask_do_not_fire_again_beside_rows_of_an_idle_one() {
     let hop = WindowSpec::Hop { size_ms: 20, slide_ms: 10, offset_ms: 0 };
-    let (hand, mut out) = (Arc::new(AtomicI64::new(103)), Emitted::default());
+    let hand = Arc::new(AtomicI64::new(103));
+    let mut out = Emitted::default();
     let mut subtasks = [operator(hop, &hand), operator(hop, &hand)];
     let rows = [sample(0, 5), Row { city: 2, ..sample(1, 5) }];
     subtasks[0].process(Batch::inserts(batch_of(&rows[..1])), &mut out).unwrap();

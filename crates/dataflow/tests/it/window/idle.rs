@@ -16,7 +16,8 @@ proptest! {
         let rows: Vec<Row> = (0..).zip(rows).map(|(id, row)| Row { id, ..row }).collect();
         let (before, after) = rows.split_at(rows.len() / 2);
         let run = |restores: &[(u32, bool)]| {
-            let (mut subtasks, mut out) = (Subtasks::new(spec(window, &[NAME, CITY]), 2, 5), Emitted::default());
+            let mut subtasks = Subtasks::new(spec(window, &[NAME, CITY]), 2, 5);
+            let mut out = Emitted::default();
             subtasks.process(before, &mut out);
             subtasks.advance_each(&reached, &mut out);
             for &(p, incremental) in restores {

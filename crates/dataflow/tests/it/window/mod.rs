@@ -185,7 +185,8 @@ impl Collector for Emitted {
 }
 
 fn operator(spec: &WindowAggregateSpec, range: KeyRange, batch_rows: usize) -> Box<dyn Operator> {
-    let (input, output) = (input_schema(), output_schema(&spec.keys));
+    let input = input_schema();
+    let output = output_schema(&spec.keys);
     match spec.window {
         WindowSpec::Session { .. } => Box::new(SessionAggregate::new(spec, &input, output, range, batch_rows).unwrap()),
         _ => Box::new(WindowAggregate::new(spec, input, output, range, batch_rows).unwrap()),
@@ -238,7 +239,8 @@ impl Subtasks {
     /// Subtasks may differ in event time where inputs are idle.
     fn advance_each(&mut self, watermarks: &[i64], out: &mut Emitted) {
         for (operator, &watermark) in self.list.iter_mut().zip(watermarks) {
-            let (mut own, mut steps) = (Emitted::default(), 0);
+            let mut own = Emitted::default();
+            let mut steps = 0;
             while operator.advance(Watermark(watermark), &mut own).unwrap() == Progress::More {
                 steps += 1;
                 assert!(steps <= 10_000, "advancing does not end");
@@ -377,7 +379,9 @@ fn window() -> impl Strategy<Value = WindowSpec> {
 fn check(window: WindowSpec, keys: &[usize], events: &[Event], p: u32, batch_rows: usize) {
     let mut subtasks = Subtasks::new(spec(window, keys), p, batch_rows);
     let mut oracle = Oracle::new(window, keys);
-    let (mut watermark, mut late, mut counted) = (-70, Vec::new(), 0);
+    let mut watermark = -70;
+    let mut late = Vec::new();
+    let mut counted = 0;
     let last = Event::Watermark(i64::MAX);
     for event in events.iter().chain([&last]) {
         let mut out = Emitted::default();
@@ -467,7 +471,8 @@ fn a_growing_window_has_its_rows_in_the_same_order_after_a_restore() {
     let output = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
     let operator = || WindowAggregate::new(&spec, input_schema(), Arc::clone(&output), KeyRange::FULL, 10).unwrap();
     for restores in [false, true] {
-        let (mut windows, mut out) = (operator(), Emitted::default());
+        let mut windows = operator();
+        let mut out = Emitted::default();
         windows.process(Batch::inserts(batch_of(&[sample(0, 12)])), &mut out).unwrap();
         assert_eq!(windows.advance(Watermark(19), &mut out).unwrap(), Progress::Done);
         // Two windows of its time have ended, the third has not.
@@ -491,7 +496,8 @@ fn tumble(size_ms: i64) -> WindowSpec {
 }
 
 fn sample(id: i64, ts: i64) -> Row {
-    let (name, text) = (Some(format!("n{}", id % 7)), Some(format!("t{id}")));
+    let name = Some(format!("n{}", id % 7));
+    let text = Some(format!("t{id}"));
     Row { id, ts, name, city: 1, int: Some(1), big: 1, dec: Some(1), text, float: 1.0, flag: None }
 }
 

@@ -116,7 +116,8 @@ pub(super) fn float_text(value: f64) -> String {
 
 /// Variance or deviation of whole numbers by definition, out of the distances between all of them.
 pub(super) fn spread(ints: &[i32], sample: bool, root: bool) -> String {
-    let (count, less) = (ints.len() as i128, i128::from(sample));
+    let count = ints.len() as i128;
+    let less = i128::from(sample);
     if count <= less {
         return "NULL".to_owned();
     }

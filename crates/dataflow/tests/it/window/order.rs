@@ -26,7 +26,9 @@ fn distinct_values_stay_in_order_where_parts_of_a_window_become_one() {
         let mut spec = spec(window, &[CITY]);
         spec.aggregates = [FirstValue, LastValue, ArrayAgg].map(|call_of| call(call_of, Some(ID), true, None)).to_vec();
         let operator = || -> Box<dyn Operator> {
-            let (input, output, range) = (input_schema(), Arc::clone(&output), KeyRange::FULL);
+            let input = input_schema();
+            let output = Arc::clone(&output);
+            let range = KeyRange::FULL;
             match spec.window {
                 WindowSpec::Session { .. } => {
                     Box::new(SessionAggregate::new(&spec, &input, output, range, 10).unwrap())
@@ -35,7 +37,9 @@ fn distinct_values_stay_in_order_where_parts_of_a_window_become_one() {
             }
         };
         for restores in [false, true] {
-            let (mut windows, mut out, mut snapshots) = (operator(), Emitted::default(), Snapshots::new());
+            let mut windows = operator();
+            let mut out = Emitted::default();
+            let mut snapshots = Snapshots::new();
             for rows in [&first, &second] {
                 windows.process(Batch::inserts(batch_of(rows)), &mut out).unwrap();
                 snapshots.checkpoint(std::iter::once(windows.as_mut() as &mut dyn Operator), true);

@@ -91,7 +91,8 @@ proptest! {
         keys in prop::sample::select(vec![vec![], vec![NAME], vec![NAME, CITY], vec![ID]]),
     ) {
         prop_assume!(!matches!(window, WindowSpec::Session { .. }));
-        let (mut ways, mut watermark) = (Ways::new(window, &keys), -70);
+        let mut ways = Ways::new(window, &keys);
+        let mut watermark = -70;
         for event in &events {
             match event {
                 Event::Rows(rows) => ways.process(rows),

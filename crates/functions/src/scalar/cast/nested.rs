@@ -57,7 +57,8 @@ pub(super) fn attempt(value: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
 
 /// Cuts and pads the texts and bytes within values to the lengths in the second argument.
 pub(super) fn fit(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (value, lengths) = (column(arguments, 0)?, constant_text(arguments, 1)?);
+    let value = column(arguments, 0)?;
+    let lengths = constant_text(arguments, 1)?;
     let read = |length: &str| {
         let (kind, length) = length.split_at_checked(1)?;
         Some((length.parse::<usize>().ok()?, kind == "c"))
@@ -89,7 +90,8 @@ fn fit_within(value: &ArrayRef, lengths: &mut dyn Iterator<Item = Option<(usize,
             let map = value.as_map();
             let entries: ArrayRef = Arc::new(map.entries().clone());
             let entries = fit_within(&entries, lengths)?.as_struct().clone();
-            let (offsets, nulls) = (map.offsets().clone(), map.nulls().cloned());
+            let offsets = map.offsets().clone();
+            let nulls = map.nulls().cloned();
             Arc::new(MapArray::try_new(Arc::clone(field), offsets, entries, nulls, *sorted)?)
         }
         _ => Arc::clone(value),
@@ -115,7 +117,8 @@ pub(super) fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
         }
         DataType::Map(..) => {
             let map = value.as_map();
-            let (keys, values) = (texts(map.keys())?, texts(map.values())?);
+            let keys = texts(map.keys())?;
+            let values = texts(map.values())?;
             written(value, |row, out| {
                 enclose(out, ['{', '}'], places(map.offsets(), row), |place, out| {
                     out.push_str(text(&keys, place));

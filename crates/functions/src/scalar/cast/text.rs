@@ -54,7 +54,8 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
             written(value, |row, out| write_double(values.value(row), out))
         }
         DataType::Decimal128(_, scale) => {
-            let (values, scale) = (value.as_primitive::<Decimal128Type>(), *scale);
+            let values = value.as_primitive::<Decimal128Type>();
+            let scale = *scale;
             written(value, |row, out| decimal::write(values.value(row), scale, out))
         }
         DataType::Date32 => {
@@ -62,7 +63,8 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
             written(value, |row, out| time::write_date(i64::from(days.value(row)), out))
         }
         DataType::Timestamp(unit, None) => {
-            let (unit, values) = (*unit, arrow_cast(value, &DataType::Int64)?);
+            let unit = *unit;
+            let values = arrow_cast(value, &DataType::Int64)?;
             let values = values.as_primitive::<Int64Type>();
             written(value, |row, out| Local::from_unit(values.value(row), unit).write(digits, out))
         }
@@ -84,7 +86,8 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
             let months = value.as_primitive::<IntervalYearMonthType>();
             written(value, |row, out| {
                 let months = months.value(row);
-                let (sign, months) = (if months < 0 { '-' } else { '+' }, months.unsigned_abs());
+                let sign = if months < 0 { '-' } else { '+' };
+                let months = months.unsigned_abs();
                 out.push_str(&format!("{sign}{}-{:02}", months / 12, months % 12));
             })
         }
@@ -100,9 +103,11 @@ pub fn to_text(value: &ArrayRef) -> Result<ArrayRef> {
 
 /// Texts of timestamps, without the zeros at their ends that lie beyond so many digits of a second.
 pub(super) fn cut_zeros(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, digits) = (arguments.text(0)?, arguments.numbers::<Int32Type>(1)?);
+    let text = arguments.text(0)?;
+    let digits = arguments.numbers::<Int32Type>(1)?;
     texts(arguments, |row, out| {
-        let (text, digits) = (text.get(row)?, usize::try_from(digits.get(row)?).ok()?);
+        let text = text.get(row)?;
+        let digits = usize::try_from(digits.get(row)?).ok()?;
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         let kept = fraction.get(..fraction.trim_end_matches('0').len().max(digits)).unwrap_or(fraction);
         out.extend([whole, if kept.is_empty() { "" } else { "." }, kept]);

@@ -164,7 +164,8 @@ struct Numbers(StringArray);
 
 impl Encoder for Numbers {
     fn encode(&mut self, row: usize, out: &mut Vec<u8>) {
-        let (text, mut written) = (self.0.value(row), String::new());
+        let text = self.0.value(row);
+        let mut written = String::new();
         match text.ends_with(|last: char| last.is_ascii_digit()) {
             true => write_number(text, &mut written),
             // NaN and Infinity are no numbers of JSON.

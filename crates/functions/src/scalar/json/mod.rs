@@ -186,11 +186,13 @@ fn otherwise(arguments: &Arguments<'_>, index: usize, default: usize) -> Result<
 /// Found values are texts at first, all of one column; then they are cast, and defaults put where they belong.
 fn json_value(arguments: &Arguments<'_>, is_strict: bool) -> Result<ColumnarValue> {
     let texts = arguments.text(0)?;
-    let (on_empty, on_error) = (otherwise(arguments, 3, 1)?, otherwise(arguments, 5, 2)?);
+    let on_empty = otherwise(arguments, 3, 1)?;
+    let on_error = otherwise(arguments, 5, 2)?;
     let rows = arguments.rows_to_compute();
     let mut found = TextWriter::with_capacity(rows, rows * 8);
     let mut places: Vec<(usize, usize)> = Vec::with_capacity(rows);
-    let (empty, error) = (Argument::new(arguments, 4)?, Argument::new(arguments, 6)?);
+    let empty = Argument::new(arguments, 4)?;
+    let error = Argument::new(arguments, 6)?;
     let target = arguments.result;
     outcomes(arguments, texts, |row, outcome| {
         let mut otherwise = |otherwise: Otherwise, reason: &str| {
@@ -238,7 +240,8 @@ fn fits(raw: &str, target: &DataType) -> bool {
 fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let texts = arguments.text(0)?;
     let wrapper = constant_text(arguments, 3)?;
-    let (on_empty, on_error) = (constant_text(arguments, 4)?, constant_text(arguments, 5)?);
+    let on_empty = constant_text(arguments, 4)?;
+    let on_error = constant_text(arguments, 5)?;
     let rows = arguments.rows_to_compute();
     let mut found = TextWriter::with_capacity(rows, rows * 16);
     outcomes(arguments, texts, |_, outcome| {
@@ -297,7 +300,8 @@ fn json_query(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 fn elements(texts: &ArrayRef) -> Result<ArrayRef> {
     let texts = texts.as_string::<i32>();
     let mut values = TextWriter::with_capacity(texts.len() * 2, texts.value_data().len());
-    let (mut lengths, mut valid) = (Vec::with_capacity(texts.len()), Vec::with_capacity(texts.len()));
+    let mut lengths = Vec::with_capacity(texts.len());
+    let mut valid = Vec::with_capacity(texts.len());
     for text in texts {
         let elements = match text.and_then(Json::parse) {
             Some(Json::List(elements)) => Some(elements),
@@ -316,7 +320,8 @@ fn elements(texts: &ArrayRef) -> Result<ArrayRef> {
             });
         }
     }
-    let (offsets, nulls) = (OffsetBuffer::from_lengths(lengths), NullBuffer::from(valid));
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    let nulls = NullBuffer::from(valid);
     Ok(Arc::new(ListArray::try_new(element_field(&DataType::Utf8), offsets, values.finish()?, Some(nulls))?))
 }
 
@@ -342,7 +347,8 @@ fn json_exists(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 }
 
 fn is_json(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, kind) = (arguments.text(0)?, constant_text(arguments, 1)?);
+    let text = arguments.text(0)?;
+    let kind = constant_text(arguments, 1)?;
     flags(arguments, |row| {
         let Some(text) = text.get(row) else { return Some(false) };
         let of_kind = match (kind, Kind::of(text)) {
@@ -357,7 +363,8 @@ fn is_json(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// A VARIANT is kept as its text, in the one form that equal values have.
 fn parse(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
-    let (texts, rows) = (arguments.text(0)?, arguments.rows_to_compute());
+    let texts = arguments.text(0)?;
+    let rows = arguments.rows_to_compute();
     let may_repeat = if arguments.values.len() > 1 { Some(column(arguments, 1)?) } else { None };
     let may_repeat =
         |row| may_repeat.as_ref().is_some_and(|flags| flags.is_valid(row) && flags.as_boolean().value(row));

@@ -109,7 +109,8 @@ impl Path {
     /// What it finds from a part of a document on.
     fn find_from<'a>(&self, start: &'a str, document: &'a str) -> PathResult<'a> {
         let mut found = vec![start];
-        let (mut definite, mut descended) = (true, false);
+        let mut definite = true;
+        let mut descended = false;
         for step in &self.steps {
             let mut next = Vec::new();
             for value in found {

@@ -180,7 +180,8 @@ impl<'a> Reader<'a> {
     fn string(&mut self) -> Option<Cow<'a, str>> {
         self.peek()?;
         let rest = &self.text[self.at..];
-        let (mut end, mut escaped) = (1, false);
+        let mut end = 1;
+        let mut escaped = false;
         loop {
             match rest.as_bytes().get(end)? {
                 b'"' => break,

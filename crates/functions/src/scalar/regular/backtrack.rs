@@ -143,7 +143,8 @@ impl Program {
                 self.add(sub)?;
             }
         } else {
-            let (split, slot) = (self.reserve(), self.slots);
+            let split = self.reserve();
+            let slot = self.slots;
             self.slots += 1;
             self.instructions.push(Instruction::Save(slot));
             self.add(sub)?;
@@ -233,7 +234,8 @@ impl Search<'_> {
     /// Where the instructions from one on match to from a place, which may have to be `until`. Its alternatives are closed
     /// afterwards; slots are as before unless it has matched, and are reset when what follows fails.
     fn run(&mut self, first: usize, from: usize, until: Option<usize>) -> Result<Option<usize>, GaveUp> {
-        let (base, mut next) = (self.open.len(), Some((first, from)));
+        let base = self.open.len();
+        let mut next = Some((first, from));
         loop {
             let (instruction, place) = match next {
                 Some(next) => next,
@@ -264,7 +266,8 @@ impl Search<'_> {
 
     /// The instruction and the place to go on with; none if this one fails.
     fn step(&mut self, instruction: usize, place: usize) -> Result<Option<(usize, usize)>, GaveUp> {
-        let (text, program) = (self.text, self.program);
+        let text = self.text;
+        let program = self.program;
         let (before, rest) = text.split_at(place);
         let passed = match &program.instructions[instruction] {
             Instruction::Bytes(bytes) => rest.as_bytes().starts_with(bytes).then_some(bytes.len()),

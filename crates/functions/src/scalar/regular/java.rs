@@ -156,7 +156,8 @@ impl Translation<'_> {
             return Ok(());
         }
         // The crate needs `u` for its classes, and reads `U` as something else.
-        let (mut switched, mut on) = ([String::new(), String::new()], true);
+        let mut switched = [String::new(), String::new()];
+        let mut on = true;
         loop {
             let next = self.rest.next().ok_or(Refused::Malformed)?;
             match next {

@@ -151,7 +151,8 @@ fn members(class: &Class) -> Option<[bool; 256]> {
     let mut bytes = [false; 256];
     let mut beyond = 0_u32;
     for range in class.ranges() {
-        let (start, end) = (u32::from(range.start()), u32::from(range.end()));
+        let start = u32::from(range.start());
+        let end = u32::from(range.end());
         for ascii in start..=end.min(0x7f) {
             bytes[ascii as usize] = true;
         }
@@ -201,7 +202,8 @@ mod tests {
         #[test]
         fn searches_find_what_the_regex_crate_finds(text in "([ab&=i?é\n]|id=){0,12}") {
             for (pattern, groups) in SEARCHES {
-                let (keyed, regex) = (Keyed::of(pattern).expect(pattern), Regex::new(pattern).unwrap());
+                let keyed = Keyed::of(pattern).expect(pattern);
+                let regex = Regex::new(pattern).unwrap();
                 let found = regex.captures(&text);
                 for group in 0..=groups + 1 {
                     let expected = found.as_ref().and_then(|found| found.get(group)).map(|found| found.as_str());

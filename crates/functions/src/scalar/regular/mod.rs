@@ -78,7 +78,8 @@ fn matches(
     regexes: Text<'_>,
     malformed: impl Fn(&str) -> Result<bool>,
 ) -> Result<ColumnarValue> {
-    let (text, patterns) = (arguments.text(0)?, Patterns::new(regexes)?);
+    let text = arguments.text(0)?;
+    let patterns = Patterns::new(regexes)?;
     let mut found = Vec::with_capacity(arguments.rows_to_compute());
     for row in 0..arguments.rows_to_compute() {
         found.push(match (text.get(row), regexes.get(row)) {
@@ -93,7 +94,8 @@ fn matches(
 }
 
 fn counts(arguments: &Arguments<'_>, count: impl Fn(&Pattern, &str) -> Result<usize, GaveUp>) -> Result<ColumnarValue> {
-    let (text, patterns) = (arguments.text(0)?, Patterns::new(arguments.text(1)?)?);
+    let text = arguments.text(0)?;
+    let patterns = Patterns::new(arguments.text(1)?)?;
     let mut found = Vec::with_capacity(arguments.rows_to_compute());
     for row in 0..arguments.rows_to_compute() {
         found.push(match (text.get(row), patterns.get(row)?) {
@@ -113,7 +115,8 @@ fn groups<'a>(arguments: &'a Arguments<'_>, default: i64) -> Result<Numbers<'a, 
 }
 
 fn regexp_extract(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, patterns) = (arguments.text(0)?, Patterns::new(arguments.text(1)?)?);
+    let text = arguments.text(0)?;
+    let patterns = Patterns::new(arguments.text(1)?)?;
     let groups = groups(arguments, 0)?;
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 16);
@@ -138,11 +141,13 @@ fn regexp_extract(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
 
 /// Every match's group, 1 unless another is asked for. NULL for a group that the pattern does not have.
 fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, patterns) = (arguments.text(0)?, Patterns::new(arguments.text(1)?)?);
+    let text = arguments.text(0)?;
+    let patterns = Patterns::new(arguments.text(1)?)?;
     let groups = groups(arguments, 1)?;
     let rows = arguments.rows_to_compute();
     let mut values = TextWriter::with_capacity(rows, rows * 16);
-    let (mut lengths, mut valid) = (Vec::with_capacity(rows), Vec::with_capacity(rows));
+    let mut lengths = Vec::with_capacity(rows);
+    let mut valid = Vec::with_capacity(rows);
     for row in 0..rows {
         let group = groups.get(row).and_then(|group| usize::try_from(group).ok());
         let mut length = 0;
@@ -161,14 +166,17 @@ fn regexp_extract_all(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let DataType::List(element) = arguments.result else {
         return exec_err!("the result type must be an array of strings");
     };
-    let (offsets, nulls) = (OffsetBuffer::from_lengths(lengths), NullBuffer::from(valid));
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    let nulls = NullBuffer::from(valid);
     let list: ArrayRef = Arc::new(ListArray::try_new(Arc::clone(element), offsets, values.finish()?, Some(nulls))?);
     arguments.finish(list)
 }
 
 /// What is put in stands as it is written: as in Flink, `$1` means no group.
 fn regexp_replace(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
-    let (text, patterns, with) = (arguments.text(0)?, Patterns::new(arguments.text(1)?)?, arguments.text(2)?);
+    let text = arguments.text(0)?;
+    let patterns = Patterns::new(arguments.text(1)?)?;
+    let with = arguments.text(2)?;
     let rows = arguments.rows_to_compute();
     let mut writer = TextWriter::with_capacity(rows, rows * 16);
     for row in 0..rows {
@@ -259,7 +267,8 @@ pub(super) fn split_by<'t>(text: &'t str, pattern: &str, limit: Option<usize>) -
     let Some(pattern) = pattern::pattern(pattern)? else {
         return exec_err!("'{pattern}' is not a valid regular expression");
     };
-    let (mut parts, mut rest) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut rest = 0;
     pattern.each(text, 0, |found| {
         // Nothing stands before an empty match at the beginning.
         if found.whole.end > 0 && limit.is_none_or(|limit| parts.len() + 1 < limit) {

@@ -17,7 +17,8 @@ impl Leader {
         if world.store.down {
             return;
         }
-        let (groups, pins) = (world.store.groups(), world.store.pins.keys().cloned().collect::<Vec<_>>());
+        let groups = world.store.groups();
+        let pins = world.store.pins.keys().cloned().collect::<Vec<_>>();
         let directories: Vec<String> = world.storage.sizes().into_keys().collect();
         let member = self.leadership.member;
         let mut steps: Vec<Step> = Vec::new();
@@ -40,7 +41,9 @@ impl Leader {
                     if checkpoint.owner != CheckpointOwner::Job(job.clone()) || (kept(&checkpoint.id) && !savepoint) {
                         continue;
                     }
-                    let (name, id, job) = (group.name.clone(), checkpoint.id, job.clone());
+                    let name = group.name.clone();
+                    let id = checkpoint.id;
+                    let job = job.clone();
                     let end = match checkpoint.state {
                         GroupCheckpointState::Outstanding => Call::Cancel(name, id, job),
                         GroupCheckpointState::Completed => Call::Release(name, id, job),

@@ -51,7 +51,8 @@ impl Leader {
                 self.sessions.remove(&task_manager);
             }
             Effect::SessionOver { task_manager, session, .. } => {
-                let (delay, leadership) = (world.work_delay(), self.leadership);
+                let delay = world.work_delay();
+                let leadership = self.leadership;
                 world.after(delay, move |world| {
                     if !world.managers.contains_key(&task_manager) {
                         world.tell_leader(leadership, Event::Gone { task_manager, session });
@@ -101,7 +102,9 @@ impl Leader {
         match effect {
             Effect::Settle(entry) => {
                 world.seen("a leader finds a snapshot in flight");
-                let (found, job, snapshot) = (Rc::new(RefCell::new(None)), entry.job.clone(), entry.id.clone());
+                let found = Rc::new(RefCell::new(None));
+                let job = entry.job.clone();
+                let snapshot = entry.id.clone();
                 let step = mark(*entry, &found);
                 self.work(world, vec![step], move |marked| {
                     let found = marked.map(|()| found.borrow().clone().map(Box::new));
@@ -136,7 +139,9 @@ impl Leader {
                 });
             }
             Effect::MarkAborted(entry) => {
-                let (found, job, snapshot) = (Rc::new(RefCell::new(None)), entry.job.clone(), entry.id.clone());
+                let found = Rc::new(RefCell::new(None));
+                let job = entry.job.clone();
+                let snapshot = entry.id.clone();
                 let steps =
                     if planted(world, Planted::AbortWithoutMarker) { Vec::new() } else { vec![mark(*entry, &found)] };
                 self.work(world, steps, move |marked| {
@@ -181,8 +186,11 @@ impl Leader {
                 });
             }
             Effect::LookForSplits { record, sources } => {
-                let (job, attempt, found) = (record.id.clone(), record.attempt, Rc::new(RefCell::new(Vec::new())));
-                let (filled, of) = (found.clone(), record.id);
+                let job = record.id.clone();
+                let attempt = record.attempt;
+                let found = Rc::new(RefCell::new(Vec::new()));
+                let filled = found.clone();
+                let of = record.id;
                 let look: Step = Box::new(move |world: &mut World| {
                     *filled.borrow_mut() = world.jobs[&of].splits(&world.store, world.now);
                     Ok(())
@@ -194,7 +202,9 @@ impl Leader {
                 });
             }
             Effect::RollBack { record, restored, placements, prepared } => {
-                let (job, attempt, mut rollback) = (record.id.clone(), record.attempt, record.rollback());
+                let job = record.id.clone();
+                let attempt = record.attempt;
+                let mut rollback = record.rollback();
                 if planted(world, Planted::WholeFence) {
                     rollback.below = rollback.below.map(|writers| writers.attempt.into());
                 }
@@ -248,7 +258,8 @@ impl Leader {
 
     /// The reader groups get the snapshot's positions, and its manifest waits here until its bytes are charged.
     fn draft(&mut self, world: &mut World, record: &JobRecord, entry: &SnapshotEntry, contents: Contents) {
-        let (job, snapshot) = (entry.job.clone(), entry.id.clone());
+        let job = entry.job.clone();
+        let snapshot = entry.id.clone();
         let group = record.sources[0].group.clone().unwrap();
         let by = GroupActor::Job { job: job.clone(), attempt: entry.attempt };
         let ack = Call::Ack(group.name, snapshot.clone(), by, cut(&contents.sources));
@@ -261,9 +272,12 @@ impl Leader {
     }
 
     fn publish(&mut self, world: &mut World, job: JobId, snapshot: SnapshotId, directory: String) {
-        let (manifest, published) = (Rc::new(self.drafts.remove(&snapshot).unwrap()), snapshot.clone());
+        let manifest = Rc::new(self.drafts.remove(&snapshot).unwrap());
+        let published = snapshot.clone();
         let is_ready = Rc::new(Cell::new(false));
-        let (looked, at, of) = (is_ready.clone(), directory.clone(), manifest.clone());
+        let looked = is_ready.clone();
+        let at = directory.clone();
+        let of = manifest.clone();
         // What subtasks have written is looked for first.
         let look: Step = Box::new(move |world: &mut World| {
             let names = world.storage.names(&at);
@@ -307,7 +321,8 @@ fn prepare(
     pins_start: bool,
     retained: &BTreeSet<SubtaskKey>,
 ) -> Vec<Step> {
-    let (source, job) = (&record.sources[0], &record.id);
+    let source = &record.sources[0];
+    let job = &record.id;
     let ReaderGroup { name, stream } = source.group.clone().unwrap();
     let pin = Call::Pin(stream.clone(), PinHolder::new(job.as_str()).unwrap(), start_cut(splits));
     let create = Call::CreateGroup(name.clone(), stream, job.clone(), start_cut(splits));
@@ -328,7 +343,8 @@ fn start_groups(
     deadline: Millis,
     superseded: Vec<SnapshotId>,
 ) -> Vec<Step> {
-    let (group, deadline) = (record.sources[0].group.clone().unwrap(), deadline.plus(DEADLINE_SLACK_MS));
+    let group = record.sources[0].group.clone().unwrap();
+    let deadline = deadline.plus(DEADLINE_SLACK_MS);
     let start = Call::StartCheckpoint(group.name.clone(), snapshot.clone(), record.id.clone(), deadline, superseded);
     let holder = holder(snapshot);
     let pin: Step = Box::new(move |world: &mut World| {
@@ -348,7 +364,8 @@ fn start_groups(
 
 /// The reader group and the pins follow a completed snapshot.
 fn keep_positions(member: u64, record: &JobRecord, entry: &SnapshotEntry) -> Vec<Step> {
-    let (group, id) = (record.sources[0].group.clone().unwrap(), entry.id.clone());
+    let group = record.sources[0].group.clone().unwrap();
+    let id = entry.id.clone();
     let to_read = cut_of(entry.sources.iter().flat_map(|source| &source.splits).filter(|split| !split.finished));
     let mut steps = vec![if to_read.0.is_empty() {
         call_found(member, Call::Unpin(group.stream.clone(), holder(&id)))

@@ -116,7 +116,8 @@ impl Leader {
             next_scheduled: |_, _| Err(Error::invalid("nobody schedules anything")),
             discovery_interval: |_| Some(Duration::from_millis(DISCOVERY_MS)),
         };
-        let (cluster, names) = (ClusterId::new("sim").unwrap(), u128::from(world.next_number()) << 64);
+        let cluster = ClusterId::new("sim").unwrap();
+        let names = u128::from(world.next_number()) << 64;
         let mut leader = Self {
             leadership,
             term,
@@ -351,7 +352,8 @@ impl Leader {
 
     /// A user wants a snapshot deleted.
     pub(super) fn delete(&mut self, snapshot: SnapshotId, request: RequestId) {
-        let (request, by) = (Some(request), Deleter::User("ann".to_owned()));
+        let request = Some(request);
+        let by = Deleter::User("ann".to_owned());
         let command = Command::MarkDeleted { snapshot: snapshot.clone(), request, force: false, by };
         self.commit(command, Then::Marked(snapshot));
     }

@@ -24,8 +24,10 @@ impl Leader {
         let Ok(restoring) = self.state(world, |state| self.core.restore(state, asked)) else {
             return world.seen("a restore is refused");
         };
-        let (found, directory) = (Rc::new(RefCell::new(None)), restoring.record.directory.clone());
-        let (filled, job) = (found.clone(), job.clone());
+        let found = Rc::new(RefCell::new(None));
+        let directory = restoring.record.directory.clone();
+        let filled = found.clone();
+        let job = job.clone();
         let read: Step = Box::new(move |world: &mut World| {
             *filled.borrow_mut() = Some(read_manifest(&world.storage.open(&directory))?);
             Ok(())
@@ -45,7 +47,8 @@ impl Leader {
     /// The job as the plan of its restore lets it begin.
     fn restored(&self, world: &World, job: &JobId, mut restoring: Restoring, manifest: Manifest) -> Result<NewJob> {
         let spec = &world.jobs[job];
-        let (new, claim) = (spec.new_job(&world.store, world.now), spec.restore.as_ref().unwrap().claim);
+        let new = spec.new_job(&world.store, world.now);
+        let claim = spec.restore.as_ref().unwrap().claim;
         let NewJob { graph, owner, namespace, allow_duplicates, .. } = &new;
         let restoring = self.state(world, |state| {
             restoring

@@ -116,7 +116,9 @@ pub(super) fn mark(entry: SnapshotEntry, found: &Rc<RefCell<Option<Contents>>>) 
 
 /// Removes a snapshot: first its manifest, then its files. A directory that another snapshot has taken stays as it is.
 pub(super) fn removal(entry: &SnapshotEntry) -> Vec<Step> {
-    let (first, second, nonce) = (entry.directory.clone(), entry.directory.clone(), entry.nonce.clone());
+    let first = entry.directory.clone();
+    let second = entry.directory.clone();
+    let nonce = entry.nonce.clone();
     let others = Rc::new(RefCell::new(false));
     let seen = others.clone();
     let manifest: Step = Box::new(move |world: &mut World| {

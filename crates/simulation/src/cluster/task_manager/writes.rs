@@ -48,7 +48,8 @@ impl TaskManager {
                 match granted {
                     true => self.proceed(world, key),
                     false => {
-                        let (snapshot, subtask) = (key.0, self.named(&key.1));
+                        let snapshot = key.0;
+                        let subtask = self.named(&key.1);
                         let request = GrantRequest { subtask, snapshot, bytes: needed, needed };
                         self.say(FromTaskManager::GrantWanted(request));
                     }
@@ -59,7 +60,8 @@ impl TaskManager {
 
     /// The next step of a file: written, synced, acknowledged.
     pub(super) fn proceed(&mut self, world: &mut World, key: (SnapshotId, SubtaskId)) {
-        let (delay, manager) = (world.work_delay(), self.id.clone());
+        let delay = world.work_delay();
+        let manager = self.id.clone();
         world.after(delay, move |world| {
             world.with_manager(&manager, |manager, world| manager.write(world, key));
         });
@@ -123,7 +125,8 @@ impl TaskManager {
     fn decline(&mut self, world: &mut World, key: (SnapshotId, SubtaskId)) {
         let barrier = self.writes.get(&key).map_or(BarrierId(0), |write| write.barrier.id);
         self.give_up(world, &key);
-        let (snapshot, subtask) = (key.0, self.named(&key.1));
+        let snapshot = key.0;
+        let subtask = self.named(&key.1);
         let error = Error::new(Code::Io, "the file could not be written");
         self.say(FromTaskManager::SnapshotDeclined(SnapshotDeclined { subtask, barrier, snapshot, error }));
     }

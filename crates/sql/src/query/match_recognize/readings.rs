@@ -30,7 +30,8 @@ impl<'a> Readings<'a> {
     /// The expression over what it reads. It was bound over the columns of all rows together, then those of each variable; behind these
     /// stand the `steps`.
     pub(super) fn resolve(&mut self, expr: &Expr, steps: &[Step], calls: &[Call], at: Location) -> Result<Expr> {
-        let (width, variables) = (self.input.columns.len(), self.variables.len());
+        let width = self.input.columns.len();
+        let variables = self.variables.len();
         let calls = calls.iter().map(|call| self.call(call, at)).collect::<Result<Vec<_>>>()?;
         let resolved = expr.clone().transform(|expr| {
             let reading = if let Some(call) = placeholder_index(&expr) {
@@ -54,7 +55,8 @@ impl<'a> Readings<'a> {
     /// A column of a single row.
     fn single(&self, Step { first, offset, column, is_time }: Step) -> Reading {
         let width = self.input.columns.len();
-        let (variable, index) = ((column / width).checked_sub(1), column % width);
+        let variable = (column / width).checked_sub(1);
+        let index = column % width;
         // The last row of the variable that is defined is the last of all.
         let variable = variable.filter(|variable| first || offset > 0 || self.defines != Some(*variable));
         let found = &self.input.columns[index];
@@ -93,7 +95,8 @@ impl<'a> Readings<'a> {
         }
         let variable = of.first().and_then(|variable| variable.checked_sub(1));
         let over_input = |expr: &Expr| substitute(expr, &mut |index| column(index % width));
-        let (argument, filter) = (call.argument.as_ref().map(over_input), call.filter.as_ref().map(over_input));
+        let argument = call.argument.as_ref().map(over_input);
+        let filter = call.filter.as_ref().map(over_input);
         let prefix = self.prefix(variable);
         let named = |expr: &Expr| text(expr, &|index| format!("{prefix}{}", self.input.columns[index].name));
         let distinct = if call.distinct { "DISTINCT " } else { "" };

@@ -20,7 +20,8 @@ pub(super) fn find(left: &[Column], right: &[Column], keys: &[Key], conditions: 
 fn window(left: &[Column], right: &[Column], keys: &[Key]) -> Option<TimeBounds> {
     let equal = |role: Role| {
         keys.iter().find_map(|key| {
-            let (one, other) = (column_index(&key.sides[0])?, column_index(&key.sides[1])?);
+            let one = column_index(&key.sides[0])?;
+            let other = column_index(&key.sides[1])?;
             (left[one].role == role && right[other].role == role).then_some([one, other])
         })
     };
@@ -74,12 +75,14 @@ impl Distances {
         match (early.column.checked_sub(self.width), late.column.checked_sub(self.width)) {
             // left + a <= right + b: the distance is a - b at least.
             (None, Some(right)) => {
-                let (pair, least) = ((early.column, right), early.by_ms.saturating_sub(late.by_ms));
+                let pair = (early.column, right);
+                let least = early.by_ms.saturating_sub(late.by_ms);
                 self.lower.entry(pair).and_modify(|lower| *lower = least.max(*lower)).or_insert(least);
             }
             // right + a <= left + b: it is b - a at most.
             (Some(right), None) => {
-                let (pair, most) = ((late.column, right), late.by_ms.saturating_sub(early.by_ms));
+                let pair = (late.column, right);
+                let most = late.by_ms.saturating_sub(early.by_ms);
                 self.upper.entry(pair).and_modify(|upper| *upper = most.min(*upper)).or_insert(most);
             }
             _ => {}
@@ -100,7 +103,8 @@ impl Join {
     /// How long the rows of a join are of use that event time does not bound otherwise: where the other input brings results of
     /// windows, none comes for a window that event time has passed. `condition` is what pairs must fulfil.
     pub(crate) fn until(&self, condition: Option<&Expr>) -> Option<TimeBounds> {
-        let (left, right) = (&self.left, &self.right);
+        let left = &self.left;
+        let right = &self.right;
         let columns = || left.columns.iter().chain(&right.columns);
         let is_time = |index: usize| {
             columns().nth(index).is_some_and(|column| matches!(column.data_type, DataType::Timestamp(..)))

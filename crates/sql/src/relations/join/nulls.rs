@@ -21,7 +21,8 @@ pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize,
         conditions.iter().any(|condition| rejects_nulls(condition, &Null { columns, knows_functions }))
     };
     // Where the left columns are nulls, a row of the right relation has no partner.
-    let (needs_left, needs_right) = (rejects(&|column| column < width), rejects(&|column| column >= width));
+    let needs_left = rejects(&|column| column < width);
+    let needs_right = rejects(&|column| column >= width);
     match kind {
         JoinKind::Left if needs_right => JoinKind::Inner,
         JoinKind::Right if needs_left => JoinKind::Inner,

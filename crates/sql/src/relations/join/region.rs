@@ -119,7 +119,8 @@ impl Region {
     /// The same rows by these joins, which bring all relations together. Each condition is asked as early as it can be.
     pub(crate) fn joined(&self, steps: Vec<Step>) -> Arc<Rel> {
         let mut waiting: Vec<(Set, &Expr)> = self.conditions.iter().map(|said| (self.reads(said), said)).collect();
-        let (equal, is_named) = (Equalities::of(self), !self.is_as_written(&steps));
+        let equal = Equalities::of(self);
+        let is_named = !self.is_as_written(&steps);
         let part = |(at, rel): (usize, &Arc<Rel>)| {
             let columns = (self.firsts[at]..self.firsts[at] + rel.columns.len()).collect();
             JoinedRelations { set: 1 << at, rel: Arc::clone(rel), columns }
@@ -179,7 +180,9 @@ impl JoinedRelations {
             rel: self.rel,
             columns: [self.columns, right.columns].concat(),
         };
-        let (mut filters, mut keys, mut rest) = ([Vec::new(), Vec::new()], Vec::new(), Vec::new());
+        let mut filters = [Vec::new(), Vec::new()];
+        let mut keys = Vec::new();
+        let mut rest = Vec::new();
         for condition in on.iter().map(|condition| both.read(condition)) {
             match (Reads::of(&condition, width), Key::of(&condition, width)) {
                 (Reads::Left, _) => filters[0].push(condition),
@@ -266,7 +269,8 @@ impl Equalities {
             class: self.terms[left].2,
             is_written,
         };
-        let (mut ties, mut classes) = (Vec::new(), BTreeSet::new());
+        let mut ties = Vec::new();
+        let mut classes = BTreeSet::new();
         for &([one, other], is_strict) in &self.written {
             for terms in
                 [[one, other], [other, one]].into_iter().filter(|[left, right]| is_of(*left, 0) && is_of(*right, 1))

@@ -97,7 +97,8 @@ fn sink_parallelism_limits_the_sink_alone_and_keeps_keys_in_order() {
         let into_sink = graph.edges.last().unwrap().exchange.clone();
         (graph.chains().iter().map(|chain| chain.parallelism.get()).collect::<Vec<_>>(), into_sink)
     };
-    let (all, counts) = ("SELECT * FROM a", "SELECT k, COUNT(*) FROM a GROUP BY k");
+    let all = "SELECT * FROM a";
+    let counts = "SELECT k, COUNT(*) FROM a GROUP BY k";
     let two = "'format' = 'json', 'sink.parallelism' = '2'";
     assert_eq!(planned("'format' = 'json'", all), (vec![4], Exchange::Chained));
     assert_eq!(planned(two, all), (vec![4, 2], Exchange::Rebalance));

@@ -137,12 +137,14 @@ fn operand(draws: &mut Draws, column: usize, depth: usize) -> Term {
             _ => None,
         }),
         8 => {
-            let (first, second) = (operand(draws, column, depth - 1), operand(draws, column, depth - 1));
+            let first = operand(draws, column, depth - 1);
+            let second = operand(draws, column, depth - 1);
             let sql = format!("COALESCE({}, {})", first.sql, second.sql);
             Term::new(sql, move |row| (first.value)(row).or_else(|| (second.value)(row)))
         }
         _ => {
-            let (when, then) = (predicate(draws, depth - 1), operand(draws, column, depth - 1));
+            let when = predicate(draws, depth - 1);
+            let then = operand(draws, column, depth - 1);
             let otherwise = operand(draws, column, depth - 1);
             let sql = format!("CASE WHEN {} THEN {} ELSE {} END", when.sql, then.sql, otherwise.sql);
             Term::new(
@@ -199,7 +201,8 @@ fn comparison(draws: &mut Draws, depth: usize) -> Term {
             })
         }
         6 => {
-            let (low, high) = (operand(draws, column, 0), operand(draws, column, 0));
+            let low = operand(draws, column, 0);
+            let high = operand(draws, column, 0);
             let sql = format!("{} {not}BETWEEN {} AND {}", subject.sql, low.sql, high.sql);
             truth(sql, move |row| {
                 let subject = (subject.value)(row);
@@ -227,7 +230,8 @@ fn predicate(draws: &mut Draws, depth: usize) -> Term {
         choice @ 0..7 => {
             let (symbol, join) =
                 if choice % 2 == 0 { ("AND", and as fn(_, _) -> _) } else { ("OR", or as fn(_, _) -> _) };
-            let (left, right) = (predicate(draws, depth - 1), predicate(draws, depth - 1));
+            let left = predicate(draws, depth - 1);
+            let right = predicate(draws, depth - 1);
             let sql = format!("({}) {symbol} ({})", left.sql, right.sql);
             truth(sql, move |row| join(left.truth(row), right.truth(row)))
         }

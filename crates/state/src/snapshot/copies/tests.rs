@@ -61,7 +61,10 @@ impl Fixture {
             files: files.iter().map(file).collect(),
             ..OperatorSnapshot::default()
         };
-        let (job, chain, index, attempt) = (JobId::new(JOB).unwrap(), ChainId(0), SubtaskIndex(0), Attempt(1));
+        let job = JobId::new(JOB).unwrap();
+        let chain = ChainId(0);
+        let index = SubtaskIndex(0);
+        let attempt = Attempt(1);
         self.copies.acknowledged(&SubtaskSnapshot {
             subtask: SubtaskId { job, chain, index, attempt },
             barrier: BarrierId(barrier),
@@ -122,7 +125,8 @@ fn state_is_read_from_copies_and_from_the_snapshot_where_these_are_missing_or_da
 
 #[test]
 fn rows_that_were_taken_before_a_copy_turned_out_to_be_damaged_are_not_given_again() {
-    let (all, rows) = (Fixture::new(), 100_000);
+    let all = Fixture::new();
+    let rows = 100_000;
     let directory = all.directory(1);
     let hashed: Vec<_> = (0..rows).map(|hash| HashedRow { hash, row: RowRef { segment: 0, slot: 0 } }).collect();
     let store = all.copies.keeping(&directory, BarrierId(1), open_store(&directory).unwrap());
@@ -201,7 +205,8 @@ fn nobody_waits_for_the_disk_who_only_asks_what_is_kept() {
     fs::create_dir_all(to.parent().unwrap()).unwrap();
     // Whoever opens it to write waits until somebody opens it to read.
     rustix::fs::mknodat(rustix::fs::CWD, &to, rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU, 0).unwrap();
-    let ((begins, begun), (answered, answer)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+    let (begins, begun) = std::sync::mpsc::channel();
+    let (answered, answer) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
         let copying = scope.spawn(|| {
             begins.send(rustix::thread::gettid()).unwrap();

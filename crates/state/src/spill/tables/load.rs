@@ -244,8 +244,10 @@ impl SpilledTables {
 
     /// The entries of hashes that ascend, until they have more than so many bytes.
     fn find(&self, hashes: &[u64], bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
-        let (mut found, mut open, mut asked, mut closed) =
-            (LoadedEntries::default(), hashes.to_vec(), Vec::new(), Vec::new());
+        let mut found = LoadedEntries::default();
+        let mut open = hashes.to_vec();
+        let mut asked = Vec::new();
+        let mut closed = Vec::new();
         for run in self.runs.iter().rev() {
             asked.clear();
             asked.extend(open.iter().copied().filter(|hash| run.filter.may_have(*hash)));

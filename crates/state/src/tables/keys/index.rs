@@ -142,7 +142,8 @@ impl Index {
         if self.words.is_empty() {
             return false;
         }
-        let (mask, wanted) = (self.words.len() - 1, tag(hash) | u64::from(slot + 1));
+        let mask = self.words.len() - 1;
+        let wanted = tag(hash) | u64::from(slot + 1);
         let mut hole = self.home(tag(hash));
         while self.words[hole] != wanted {
             if self.words[hole] == EMPTY {
@@ -191,7 +192,8 @@ mod tests {
     proptest! {
         #[test]
         fn keys_are_found_until_they_are_removed(steps in prop::collection::vec((any::<u8>(), any::<bool>()), 0..400)) {
-            let (mut index, mut known) = (Index::default(), BTreeMap::new());
+            let mut index = Index::default();
+            let mut known = BTreeMap::new();
             for (step, (key, add)) in (0_u32..).zip(steps) {
                 if add {
                     index.reserve(1).unwrap();

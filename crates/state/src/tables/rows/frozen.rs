@@ -90,20 +90,25 @@ impl FrozenRows {
     /// # Errors
     /// `UNSUPPORTED` if state cannot hold a type.
     pub fn into_table(self, name: &str, keys: FrozenKeys, fields: &RowFields) -> Result<FrozenTable> {
-        let (rows, keys) = (Arc::new(self), Arc::new(vec![keys]));
+        let rows = Arc::new(self);
+        let keys = Arc::new(vec![keys]);
         let hash = |keys: &Arc<Vec<FrozenKeys>>, rows: &Arc<Self>| {
-            let (keys, rows) = (Arc::clone(keys), Arc::clone(rows));
+            let keys = Arc::clone(keys);
+            let rows = Arc::clone(rows);
             move |slot: u32| keys[0].hash(*rows.owners.get(slot))
         };
-        let (all, hash_all) = (Arc::clone(&rows), hash(&keys, &rows));
+        let all = Arc::clone(&rows);
+        let hash_all = hash(&keys, &rows);
         let mut table = FrozenTable::of_rows(name, move |show| {
             show_slots(all.vacant.absent(all.owners.len()), &hash_all, show);
         });
         if let Some(changed) = rows.changed.clone() {
-            let (vacant, hash) = (Arc::clone(&rows.vacant), hash(&keys, &rows));
+            let vacant = Arc::clone(&rows.vacant);
+            let hash = hash(&keys, &rows);
             let listing = move |show: Show<'_>| show_slots(changed.without(&vacant), &hash, show);
             let gone = removed_table(name, &rows.removed, fields)?;
-            let (live, rows) = (rows.len as u64, Box::new(listing));
+            let live = rows.len as u64;
+            let rows = Box::new(listing);
             table.changes = Some(TableChanges { live, rows, gone: Some(Box::new(gone)) });
         }
         for (column, field) in fields.keys.iter().enumerate() {

@@ -49,7 +49,8 @@ impl Growing {
     /// How long the row in a slot is.
     #[inline]
     pub(super) fn len_of(&self, slot: u32) -> usize {
-        let (next, start) = (slot + 1, *self.offsets.get(slot));
+        let next = slot + 1;
+        let start = *self.offsets.get(slot);
         // Behind the last row of a chunk comes one that begins no later.
         let end = ((next as usize) < self.offsets.len()).then(|| *self.offsets.get(next)).filter(|end| *end > start);
         end.map_or_else(|| self.get(slot).len(), |end| usize::from(end - start))
@@ -120,7 +121,8 @@ mod tests {
 
     #[test]
     fn chunks_are_filled_however_often_snapshots_are_taken() {
-        let (mut rows, mut snapshots) = (Growing::default(), Vec::new());
+        let mut rows = Growing::default();
+        let mut snapshots = Vec::new();
         for i in 0..200u32 {
             rows.push(5000, |chunk| chunk.extend([i as u8; 5000])).unwrap();
             snapshots.push(rows.freeze(&crate::tables::memory::uncounted()));
@@ -134,7 +136,8 @@ mod tests {
     #[test]
     fn rows_are_found_whatever_their_length_and_while_snapshots_hold_them() {
         let row = |i: u32| vec![i as u8; if i % 500 == 7 { 2 * CHUNK_BYTES } else { 1 + i as usize * 7919 % 300 }];
-        let (mut rows, mut snapshots) = (Growing::default(), Vec::new());
+        let mut rows = Growing::default();
+        let mut snapshots = Vec::new();
         for i in 0..3000 {
             if i % 700 == 0 {
                 snapshots.push((i, rows.freeze(&crate::tables::memory::uncounted())));

@@ -109,7 +109,8 @@ impl PackedRows {
         if self.rows.slots() == 0 {
             self.layout = Arc::new(Layout::clone(&self.layout).near(values, row));
         }
-        let (layout, fresh) = (&self.layout, slot as usize == self.rows.slots());
+        let layout = &self.layout;
+        let fresh = slot as usize == self.rows.slots();
         self.head.resize(layout.head_room().max(BLOCK), 0);
         let (head, strings) = layout.pack_head(values, row, &mut self.head);
         // Straight to where the row stays: its strings are most of it.

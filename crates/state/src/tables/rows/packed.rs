@@ -53,7 +53,8 @@ impl Layout {
     /// For columns of these forms.
     pub fn new(forms: &[Form]) -> Self {
         let (strings, others): (Vec<usize>, Vec<usize>) = (0..forms.len()).partition(|&at| forms[at] == Form::Bytes);
-        let (mut columns, mut numbers) = (vec![Column { number: 0, base: 0 }; forms.len()], 0);
+        let mut columns = vec![Column { number: 0, base: 0 }; forms.len()];
+        let mut numbers = 0;
         for &at in others.iter().chain(&strings) {
             columns[at].number = numbers;
             numbers += if forms[at] == Form::Wide { 2 } else { 1 };
@@ -160,12 +161,14 @@ impl<'a> PackedRow<'a> {
     /// Where a number begins, and how many bytes it has.
     #[inline(always)]
     fn find(&self, number: usize) -> (usize, usize) {
-        let (mut at, mut first) = (self.layout.start, 0);
+        let mut at = self.layout.start;
+        let mut first = 0;
         while number - first >= WIDTHS {
             at += sum(load(self.bytes, first / 2));
             first += WIDTHS;
         }
-        let (widths, bit) = (load(self.bytes, first / 2), (number - first) * WIDTH_BITS);
+        let widths = load(self.bytes, first / 2);
+        let bit = (number - first) * WIDTH_BITS;
         (at + sum(widths & ((1 << bit) - 1)), (widths >> bit) as usize % (1 << WIDTH_BITS))
     }
 

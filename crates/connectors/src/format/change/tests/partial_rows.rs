@@ -197,7 +197,8 @@ fn the_delete_of_a_skipped_row_is_skipped() {
 
 #[test]
 fn a_repeated_insert_or_delete_of_a_key_raises_a_warning() {
-    let (added, removed) = (insert(OSLO), delete(OSLO));
+    let added = insert(OSLO);
+    let removed = delete(OSLO);
     let read_again = postgresql("r", "null", &OSLO.replace("10", "11"));
     for second in [&added, &read_again] {
         assert_warnings(all(), &[KEY], &[&added, second], &["an event adds a row for a key"]);

@@ -41,7 +41,8 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
 
 /// Two tables; the second says that its writer has come to it, and waits for leave to go on.
 fn halting() -> (Vec<FrozenTable>, blocking::Receiver<()>, blocking::Sender<()>) {
-    let ((reached, at_second), (go, leave)) = (blocking::channel(), blocking::channel());
+    let (reached, at_second) = blocking::channel();
+    let (go, leave) = blocking::channel();
     let halted = std::cell::Cell::new(false);
     let second = FrozenTable::of_rows("second", move |show| {
         if !halted.replace(true) {
@@ -195,7 +196,8 @@ fn keys(since: Since, memory: &Memory) -> weir_state::keys::FrozenKeys {
     use weir_state::values::{Form, Values};
     let numbers: arrow::array::ArrayRef = Arc::new(arrow::array::Int64Array::from_iter_values(0..100));
     let values = [Values::for_key(&numbers).unwrap()];
-    let (mut hashes, mut slots) = (Vec::new(), Vec::new());
+    let mut hashes = Vec::new();
+    let mut slots = Vec::new();
     weir_state::key_hash::hash_values(&values, 100, &mut hashes);
     let mut table = weir_state::keys::KeyTable::new(&[Form::Word], 0);
     table.lookup_or_insert(&hashes, &values, &(0..100).collect::<Vec<_>>(), &mut slots).unwrap();

@@ -102,7 +102,8 @@ impl Ending {
 
 impl Summary {
     fn of(self, numbers: &[f64]) -> Option<f64> {
-        let (all, count) = (numbers.iter().copied(), numbers.len() as f64);
+        let all = numbers.iter().copied();
+        let count = numbers.len() as f64;
         let sum = all.clone().reduce(|sum, number| sum + number)?;
         match self {
             Self::Min => all.reduce(f64::min),

@@ -262,7 +262,8 @@ impl<'a> Reader<'a> {
 
     /// All up to the next blank or sign that is not within brackets, parentheses or quotes of its own.
     fn word(&mut self) -> &'a str {
-        let (mut rest, mut open) = (self.rest, 0_usize);
+        let mut rest = self.rest;
+        let mut open = 0_usize;
         while let Some(next) = rest.chars().next() {
             match next {
                 '[' | '(' => open += 1,
