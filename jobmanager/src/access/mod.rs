@@ -138,7 +138,7 @@ impl Authorizer {
         let mut subject = Subject::default();
         let mut admitted = parts.own(&call_context.caller, &mut subject);
         if admitted.is_ok() && (looks || !call_context.caller.rights.is_admin()) {
-            admitted = match self.state(|state| parts.fence(call_context, state, &mut subject))? {
+            admitted = match self.state(|state| parts.authorize(call_context, state, &mut subject))? {
                 Ok(Some(path)) => self.reach(call_context, &subject.namespace).directory(path).await,
                 fenced => fenced.map(drop),
             };

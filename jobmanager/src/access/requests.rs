@@ -116,7 +116,7 @@ impl<'a> Parts<'a> {
     }
 
     /// Checks the caller's role where the thing lies; a directory that is named comes back, to be held against the roots there.
-    pub(super) fn access_check(
+    pub(super) fn authorize(
         self,
         call_context: &CallContext,
         state: &State,

@@ -165,7 +165,7 @@ pub(crate) async fn planned(
 ) -> Result<Planned, Unprepared> {
     let OpenedSnapshot { manifest, tables } = held;
     let extents = extents::extents(store, graph, &sources).await?;
-    let held = restore::OpenedSnapshot {
+    let held = restore::SnapshotContents {
         entry: restoring.record.snapshot.clone(),
         directory: restoring.record.directory.clone(),
         snapshot: manifest.snapshot,

@@ -110,7 +110,7 @@ pub(crate) fn walk(
     mut position: u64,
     mut offset: Offset,
     limit: u64,
-    mut call_context: impl FnMut(&FrameHeader, u64),
+    mut visit: impl FnMut(&FrameHeader, u64),
 ) -> Result<WalkEnd> {
     let mut needed = 0;
     while position < limit {
@@ -123,7 +123,7 @@ pub(crate) fn walk(
                     break FrameProblem::Damaged("the frame's offset does not follow its predecessor's");
                 }
                 Ok(header) => {
-                    call_context(&header, position + at as u64);
+                    visit(&header, position + at as u64);
                     at += header.frame_len();
                     offset = header.end_offset();
                     if at == bytes.len() {

@@ -40,7 +40,7 @@ pub(super) struct Delivered {
 
 pub(super) enum Outcome {
     /// From this offset on, which a broker does not always know any more.
-    WriteSummary(Option<i64>),
+    Written(Option<i64>),
     /// Nothing was sent, but now it is known whom to.
     LeaderFound,
     Refused(Error, Option<ResponseError>),
@@ -118,7 +118,7 @@ async fn write(
         let outcome = match ResponseError::try_from_code(code) {
             // It has been written by an earlier request whose answer was lost.
             None | Some(ResponseError::DuplicateSequenceNumber) => {
-                Outcome::WriteSummary(Some(offset).filter(|offset| *offset >= 0))
+                Outcome::Written(Some(offset).filter(|offset| *offset >= 0))
             }
             Some(kind) => {
                 let error = failure(kind, format!("records could not be written to {partition}"));

@@ -128,7 +128,7 @@ impl Driver {
             let lane = &mut state.lanes[sent.lane];
             lane.is_under_way = false;
             match outcome {
-                Outcome::WriteSummary(offset) => {
+                Outcome::Written(offset) => {
                     lane.not_before = None;
                     lane.failures = 0;
                     lane.written = Some(lane.written.flatten().or(offset));

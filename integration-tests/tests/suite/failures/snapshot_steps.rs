@@ -9,7 +9,7 @@ use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::oracle::{fold, tumble};
 use weir_proto::pb::client::v1::JobState;
 
-use crate::support::usage::{self, LOOK_INTERVAL, listed_as, settles};
+use crate::support::usage::{self, LOOK_INTERVAL, listed_as, stable_usage};
 use crate::support::{
     append, covering, ends_exactly, goes_on, half_taken, has_read, read, readings, runs_after, submit, totals_script,
 };

@@ -20,7 +20,7 @@ use super::group_clients::{Savepoints, keep_savepoints, run_jobs, set_quotas};
 use crate::support::jobmanagers::all_follow;
 use crate::support::jobmanagers::asked;
 use crate::support::leftovers::ends_exactly_and_leaves_nothing;
-use crate::support::usage::{LOOK_INTERVAL, settles};
+use crate::support::usage::{LOOK_INTERVAL, stable_usage};
 use crate::support::{append, read, readings, submit, totals_script};
 
 /// How long JobManagers are killed, unless the environment says otherwise.

@@ -5,7 +5,7 @@ use weir_integration_tests::cluster::{Cluster, DEADLINE};
 use weir_integration_tests::jobs::job_until;
 use weir_proto::pb::client::v1::JobState;
 
-use crate::support::usage::{cluster, explained, listed, listed_as, logged, running_job, settles};
+use crate::support::usage::{cluster, explained, listed, listed_as, logged, running_job, stable_usage};
 use crate::support::{append, has_read, readings, submit, totals_script};
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {

@@ -7,7 +7,7 @@ use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::transcript::Transcripts;
 use weir_proto::pb::client::v1::JobState;
 
-use crate::support::usage::{listed_as, settles};
+use crate::support::usage::{listed_as, stable_usage};
 use crate::support::{append, copy, has_read, readings, totals_script};
 
 fn transcripts(cluster: &Cluster) -> Transcripts {

@@ -222,11 +222,11 @@ mod tests {
             fs::write(directory.path().join(name), "").unwrap();
         }
         let commit = Settlement { commit: up_to(2, 5), below: None };
-        let settle = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
-        assert_eq!(resolve_output(&commit), Settled { committed: 2, removed: 0 });
-        assert_eq!(resolve_output(&commit), Settled::default(), "it was carried out already");
+        let resolve = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        assert_eq!(resolve(&commit), Settled { committed: 2, removed: 0 });
+        assert_eq!(resolve(&commit), Settled::default(), "it was carried out already");
         let back = Settlement { commit: up_to(2, 5), below: Some(Attempt(3).into()) };
-        assert_eq!(resolve_output(&back), Settled { committed: 0, removed: 3 });
+        assert_eq!(resolve(&back), Settled { committed: 0, removed: 3 });
         let mut left: Vec<String> = foreign.iter().map(|name| (*name).to_owned()).collect();
         left.extend([one.to_string(), two.to_string()]);
         left.sort();
@@ -244,14 +244,14 @@ mod tests {
         write(waits.prepared(BarrierId(5)));
         write(open.in_progress());
         write(part(1, 0, 0).prepared(BarrierId(5)));
-        let settle = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
+        let resolve = |settlement: &Settlement| resolve_output(directory.path(), "j-u", CHAIN, settlement).unwrap();
         let back = Settlement { commit: up_to(1, 4), below: Some(writers.clone()) };
-        assert_eq!(resolve_output(&back), Settled { committed: 0, removed: 1 });
+        assert_eq!(resolve(&back), Settled { committed: 0, removed: 1 });
         // A replaced subtask that nobody has told prepares once more.
         write(part(1, 0, 1).prepared(BarrierId(5)));
         write(part(2, 0, 0).prepared(BarrierId(6)));
         let commit = Settlement { commit: Some(CommitMark { writers, barrier: BarrierId(6) }), below: None };
-        assert_eq!(resolve_output(&commit), Settled { committed: 2, removed: 0 });
+        assert_eq!(resolve(&commit), Settled { committed: 2, removed: 0 });
         let mut left =
             [waits.to_string(), part(2, 0, 0).to_string(), open.in_progress(), part(1, 0, 1).prepared(BarrierId(5))];
         left.sort();
@@ -265,17 +265,17 @@ mod tests {
         fs::create_dir(&staged).unwrap();
         fs::write(staged.join(part(2, 0, 0).prepared(BarrierId(4))), "").unwrap();
         let commit = Settlement { commit: up_to(2, 5), below: None };
-        let settle = |sync: &dyn Fn(&Path) -> io::Result<()>| {
+        let resolve = |sync: &dyn Fn(&Path) -> io::Result<()>| {
             resolve_directory(&staged, &target, "j-u", CHAIN, &commit, |path| sync(path))
         };
-        resolve_output(&|_| Err(io::Error::other("the disk did not take it"))).unwrap_err();
+        resolve(&|_| Err(io::Error::other("the disk did not take it"))).unwrap_err();
         assert_eq!(names(&target), [part(2, 0, 0).to_string()]);
         let synced = std::cell::RefCell::new(Vec::new());
         let note = |path: &Path| {
             synced.borrow_mut().push(path.to_owned());
             Ok(())
         };
-        assert_eq!(resolve_output(&note).unwrap(), Settled::default());
+        assert_eq!(resolve(&note).unwrap(), Settled::default());
         assert_eq!(synced.take(), [target.clone(), staged.clone()]);
     }
 

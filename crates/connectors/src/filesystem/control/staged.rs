@@ -219,7 +219,7 @@ mod tests {
     use weir_types::output::CommitMark;
 
     use super::*;
-    use crate::filesystem::parts::{PartName, settle};
+    use crate::filesystem::parts::{PartName, resolve_output};
 
     const FAMILY: &str = "job-u";
 

@@ -178,7 +178,7 @@ impl Calls {
 /// Goes over frames with what is known of the rows in them. `put` gets what those of each frame come to, in their order.
 pub(super) trait Slide {
     /// Combines the values of rows, where what they come to can be put together from parts.
-    fn over<T: queue::TableSlice>(
+    fn over<T: queue::PartialAggregate>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,
@@ -198,7 +198,7 @@ pub(super) trait Slide {
 pub(super) struct Anew<'a>(pub(super) &'a [Range<usize>]);
 
 impl Slide for Anew<'_> {
-    fn over<T: queue::TableSlice>(
+    fn over<T: queue::PartialAggregate>(
         &mut self,
         value: impl Fn(usize) -> Option<T>,
         combine: impl Fn(T, T) -> T,
